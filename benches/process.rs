@@ -1,6 +1,6 @@
-//! Measurements of the real binary as a whole: start, many partitions, memory. `cargo bench -p ketcd --bench process` prints one line per
-//! measurement, with the median of [`RUNS`] runs, the minimum and the maximum. Throughput and latency are measured by `ketcd
-//! perf`.
+//! Measurements of the real binary as a whole: start, many partitions, memory.
+//! `cargo bench -p ketcd --bench process` prints one line per measurement, with the median of [`RUNS`] runs,
+//! the minimum and the maximum. Throughput and latency are measured by `ketcd perf`.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 
@@ -28,7 +28,8 @@ async fn produce(peer: &mut BrokerConn, topic: &str, partitions: std::ops::Range
     assert!(responses.into_iter().all(|answer| answer.error_code == 0), "every append is acknowledged");
 }
 
-/// Time from exec to the first acknowledged produce, with a new data directory (including topic creation), and with one that has the topic.
+/// Time from exec to the first acknowledged produce, with a new data directory (including topic creation),
+/// and with one that has the topic.
 async fn starts(clock: &Clock) -> [Measurement; 2] {
     let mut fresh = Vec::new();
     let mut again = Vec::new();
@@ -53,7 +54,8 @@ async fn starts(clock: &Clock) -> [Measurement; 2] {
     ]
 }
 
-/// Creates a topic of 1,000 partitions: time until one partition accepts a record, and until each has accepted one.
+/// Creates a topic of 1,000 partitions: time until one partition accepts a record, and until each has
+/// accepted one.
 async fn thousand(clock: &Clock) -> [Measurement; 2] {
     let mut producible = Vec::new();
     let mut produced = Vec::new();
@@ -106,7 +108,8 @@ async fn four_thousand(clock: &Clock) -> [Measurement; 3] {
     ]
 }
 
-/// Makes the broker allocate what the first topic and the first append need once, so that it is not counted per partition.
+/// Makes the broker allocate what the first topic and the first append need once, so that it is not counted
+/// per partition.
 async fn produce_nothing(peer: &mut BrokerConn) {
     create(peer, "warm", 1).await;
     produce(peer, "warm", 0..1).await;

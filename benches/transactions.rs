@@ -1,7 +1,9 @@
-//! Transactions over the network, with the real binary: transactions per second, latency of the commit, the broker's CPU, and how long a
-//! coordinator takes to load a million transactional ids. `cargo bench -p ketcd --bench transactions` prints one line per measurement.
+//! Transactions over the network, with the real binary: transactions per second, latency of the commit, the
+//! broker's CPU, and how long a coordinator takes to load a million transactional ids.
+//! `cargo bench -p ketcd --bench transactions` prints one line per measurement.
 //!
-//! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench -p ketcd --bench transactions` measures Apache Kafka with the same program.
+//! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench -p ketcd --bench transactions` measures Apache
+//! Kafka with the same program.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, clippy::indexing_slicing)]
 
@@ -61,7 +63,8 @@ fn main() {
     runtime.block_on(load()).print();
 }
 
-/// Transactions of 100 records of 1 KiB over four partitions: number per second, median and 99th percentile of the commit, CPU of each.
+/// Transactions of 100 records of 1 KiB over four partitions: number per second, median and 99th percentile
+/// of the commit, CPU of each.
 fn perf(broker: &Broker, producers: &str) -> [f64; 4] {
     let output = Command::new(env!("CARGO_BIN_EXE_ketcd"))
         .args([
@@ -91,7 +94,8 @@ fn id(number: usize) -> TransactionalId {
     TransactionalId(StrBytes::from_string(format!("bench-{number}")))
 }
 
-/// Creates transactional ids in the only partition of the coordinator and restarts the broker. Measures the time until it describes one.
+/// Creates transactional ids in the only partition of the coordinator and restarts the broker. Measures the
+/// time until it describes one.
 async fn load() -> Measurement {
     let ids = std::env::var("KETCD_BENCH_IDS").map_or(1_000_000, |ids| ids.parse().expect("a number"));
     let data = tempfile::tempdir().unwrap();

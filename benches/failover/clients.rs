@@ -11,8 +11,9 @@ use harness::{Cluster, peers};
 
 const TOPIC: &str = "clients";
 const PARTITIONS: usize = 12;
-/// `reconnect.backoff.max.ms` of librdkafka: after a failed connection, the client does not connect to that broker again for up
-/// to this time. A restarted broker gets this time before the next broker is killed, whose partitions it may then lead.
+/// `reconnect.backoff.max.ms` of librdkafka: after a failed connection, the client does not connect to that
+/// broker again for up to this time. A restarted broker gets this time before the next broker is killed,
+/// whose partitions it may then lead.
 const RECONNECT: Duration = Duration::from_secs(10);
 /// How long acknowledgements are recorded after a kill: twice the longest gap measured with librdkafka.
 const RECORDED_AFTER_KILL: Duration = Duration::from_secs(4);
@@ -99,7 +100,8 @@ impl RunningClient {
         }
     }
 
-    /// The longest time between two acknowledgements of one partition since the last [`Self::until_all_flow`].
+    /// The longest time between two acknowledgements of one partition since the last
+    /// [`Self::until_all_flow`].
     fn longest_gap(&self) -> f64 {
         let acks = self.acks.lock().unwrap();
         assert_eq!(acks.len(), PARTITIONS);
@@ -115,7 +117,8 @@ impl Drop for RunningClient {
     }
 }
 
-/// The longest gap after each kill, in ms. Brokers are killed in turn, at times that do not depend on the client.
+/// The longest gap after each kill, in ms. Brokers are killed in turn, at times that do not depend on the
+/// client.
 pub async fn longest(client: Client) -> Vec<f64> {
     let options = crate::options();
     let mut cluster = Cluster::start(options).await.expect("a cluster");

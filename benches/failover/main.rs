@@ -1,11 +1,13 @@
-//! Three brokers on this machine: how long nothing is acknowledged when a broker is killed, paused or stopped, or when etcd loses
-//! its leader; how long it takes to create many partitions; and the cost of many idle partitions. Run all measurements with
-//! `cargo bench -p ketcd --bench failover`, or add names to run only some (`nothing`, `kill`, `stop`, `pause`, `etcd`, `librdkafka`,
-//! `java`, `kafka-python`, `create`, `idle`). Each prints one line with the median, the minimum and the maximum.
+//! Three brokers on this machine: how long nothing is acknowledged when a broker is killed, paused or
+//! stopped, or when etcd loses its leader; how long it takes to create many partitions; and the cost of many
+//! idle partitions. Run all measurements with `cargo bench -p ketcd --bench failover`, or add names to run
+//! only some (`nothing`, `kill`, `stop`, `pause`, `etcd`, `librdkafka`, `java`, `kafka-python`, `create`,
+//! `idle`). Each prints one line with the median, the minimum and the maximum.
 //!
-//! A gap is the longest time between two acknowledgements of any one partition, as its producer measures it: failure detection,
-//! election, and finding the new leader. Producers without a leader request metadata every few milliseconds. The measurements
-//! named after a client library use that library with its default settings.
+//! A gap is the longest time between two acknowledgements of any one partition, as its producer measures it:
+//! failure detection, election, and finding the new leader. Producers without a leader request metadata every
+//! few milliseconds. The measurements named after a client library use that library with its default
+//! settings.
 
 #![allow(
     clippy::expect_used,

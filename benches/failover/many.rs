@@ -13,7 +13,8 @@ const TOPIC: &str = "many";
 /// How long idle brokers are measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
 
-/// Time from the request that creates a topic to the acks=all acknowledgement of a record in its last partition, in ms.
+/// Time from the request that creates a topic to the acks=all acknowledgement of a record in its last
+/// partition, in ms.
 pub async fn created(partitions: i32) -> f64 {
     let cluster = Cluster::start(crate::options()).await.expect("a cluster");
     create(&cluster, partitions).await
@@ -42,7 +43,8 @@ pub async fn idle(partitions: i32) -> Vec<Measurement> {
     let cluster = Cluster::start(Options { settings, ..crate::options() }).await.expect("a cluster");
     create(&cluster, partitions).await;
     cluster.until_in_sync(TOPIC).await;
-    // Followers need this time to slow down their fetches (up to a sixth of `replica.lag.time.max.ms`, in doubling steps).
+    // Followers need this time to slow down their fetches (up to a sixth of `replica.lag.time.max.ms`, in
+    // doubling steps).
     tokio::time::sleep(Duration::from_secs(20)).await;
     let pids: Vec<u32> = cluster.brokers.values().map(|node| node.pid()).collect();
     let before: Vec<f64> = pids.iter().map(|&pid| cpu_seconds(pid)).collect();

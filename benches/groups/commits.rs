@@ -1,4 +1,5 @@
-//! Offset commits: commits per second, their CPU cost, and how long the broker takes to load a million of them.
+//! Offset commits: commits per second, their CPU cost, and how long the broker takes to load a million of
+//! them.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -61,7 +62,8 @@ pub async fn rate(broker: &Broker, clock: &Clock, runs: usize) -> Rates {
     rates
 }
 
-/// Commits a million offsets of one group and restarts the broker. Measures the time until it returns the offsets.
+/// Commits a million offsets of one group and restarts the broker. Measures the time until it returns the
+/// offsets.
 pub async fn load(clock: &Clock) -> Measurement {
     let data = tempfile::tempdir().unwrap();
     let mut broker = start_broker(data.path(), &[]);

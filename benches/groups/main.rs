@@ -1,7 +1,9 @@
-//! Groups over the network, with the real binary: how long a hundred members take to settle, in both protocols, and the cost of
-//! commits. `cargo bench -p ketcd --bench groups` prints one line per measurement, with the median, the minimum and the maximum.
+//! Groups over the network, with the real binary: how long a hundred members take to settle, in both
+//! protocols, and the cost of commits. `cargo bench -p ketcd --bench groups` prints one line per measurement,
+//! with the median, the minimum and the maximum.
 //!
-//! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench -p ketcd --bench groups` measures Apache Kafka with the same program.
+//! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench -p ketcd --bench groups` measures Apache Kafka
+//! with the same program.
 
 #![allow(clippy::expect_used, clippy::unwrap_used)]
 

@@ -15,7 +15,8 @@ use ketcd::protocol::records::compression::Codec;
 use ketcd::types::Clock;
 use tempfile::TempDir;
 
-/// Appends per log. After that the log is deleted and a new one created, so that the bench needs little disk space.
+/// Appends per log. After that the log is deleted and a new one created, so that the bench needs little disk
+/// space.
 const APPENDS: u64 = 1000;
 
 fn appends(criterion: &mut Criterion) {
@@ -31,7 +32,8 @@ fn appends(criterion: &mut Criterion) {
     group.finish();
 }
 
-/// Cost of `log.validation=full`: batches of log lines, compressed as producers do. The throughput is that of uncompressed bytes.
+/// Cost of `log.validation=full`: batches of log lines, compressed as producers do. The throughput is that of
+/// uncompressed bytes.
 fn compressed(criterion: &mut Criterion) {
     let mut bench = Bench::new();
     for records in [60, 4000] {

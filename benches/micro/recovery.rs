@@ -14,7 +14,8 @@ fn block_on(future: impl Future<Output = ()>) {
     tokio::runtime::Builder::new_current_thread().build().unwrap().block_on(future);
 }
 
-/// Measures `work` over the rounds that criterion requests. Each round is set up by `prepare` and cleaned up by `end`.
+/// Measures `work` over the rounds that criterion requests. Each round is set up by `prepare` and cleaned up
+/// by `end`.
 fn timed<T, U>(
     rounds: u64,
     mut prepare: impl FnMut() -> T,

@@ -67,7 +67,8 @@ impl Cluster {
         self.brokers.iter().map(|broker| broker.cpu_time()).sum()
     }
 
-    /// Waits until the brokers have finished their work in the background. If that takes too long, it says so and returns.
+    /// Waits until the brokers have finished their work in the background. If that takes too long, it says so
+    /// and returns.
     pub fn wait_until_idle(&self) {
         for _ in 0..BUSY_SECONDS_MAX {
             let before = self.cpu_time();

@@ -46,7 +46,8 @@ pub fn bytes_from_disks() -> u64 {
     kib.parse::<u64>().expect("a number") << 10
 }
 
-/// CPU time of everything but the clients while `work` runs, including the time to write its data to the disk of `data`.
+/// CPU time of everything but the clients while `work` runs, including the time to write its data to the disk
+/// of `data`.
 pub fn of_others<T>(data: &Path, work: impl FnOnce() -> T) -> (T, f64) {
     let machine_before = machine();
     let clients_before = clients();

@@ -83,7 +83,8 @@ impl Load {
         Self { name, title, client, output: Output::Bytes, seconds }
     }
 
-    /// The loads for three brokers: every partition has three replicas, and every acknowledgement waits for all in sync.
+    /// The loads for three brokers: every partition has three replicas, and every acknowledgement waits for
+    /// all in sync.
     pub fn replicated(seconds: u32, sync: &str) -> Vec<Self> {
         let perf = |name, title, output, arguments: &str| Self::perf(seconds, name, title, output, arguments);
         vec![
@@ -97,14 +98,16 @@ impl Load {
                 "replicated-latency",
                 "acknowledgement by three replicas at 200 requests a second",
                 Output::Latency("latency_us"),
-                "produce --topic replicated-latency -r 3 --acks all --rate 200 --record-size 100 --batch-bytes 1",
+                "produce --topic replicated-latency -r 3 --acks all --rate 200 --record-size 100 \
+                 --batch-bytes 1",
             ),
             perf(
                 "replicated-durable",
                 "the same after their syncs",
                 Output::Latency("latency_us"),
                 &format!(
-                    "produce --topic replicated-durable -r 3 --acks all -c {sync} --rate 200 --record-size 100 --batch-bytes 1"
+                    "produce --topic replicated-durable -r 3 --acks all -c {sync} --rate 200 --record-size \
+                     100 --batch-bytes 1"
                 ),
             ),
             Self::share(
@@ -139,7 +142,8 @@ impl Load {
         ]
     }
 
-    /// All loads for one broker, in their order: some read what an earlier one wrote. `sync` is the setting of a topic that waits for syncs.
+    /// All loads for one broker, in their order: some read what an earlier one wrote. `sync` is the setting
+    /// of a topic that waits for syncs.
     pub fn all(seconds: u32, sync: &str) -> Vec<Self> {
         let perf = |name, title, output, arguments: &str| Self::perf(seconds, name, title, output, arguments);
         let real = |name, title, client| Self { name, title, client, output: Output::Bytes, seconds };
@@ -189,7 +193,8 @@ impl Load {
                 "the same on 32 partitions and connections",
                 Output::Latency("latency_us"),
                 &format!(
-                    "produce --topic durable-32 -p 32 --connections 32 -c {sync} --rate 1000 --record-size 100 --batch-bytes 1"
+                    "produce --topic durable-32 -p 32 --connections 32 -c {sync} --rate 1000 --record-size \
+                     100 --batch-bytes 1"
                 ),
             ),
             perf(
@@ -246,7 +251,8 @@ impl Load {
         }
     }
 
-    /// Runs the load once without measuring, so that the broker's code is compiled and its files exist, and once more.
+    /// Runs the load once without measuring, so that the broker's code is compiled and its files exist, and
+    /// once more.
     pub fn run(&self, address: &str, data: &Path) -> Vec<Figure> {
         self.client.run(address, 1);
         if let Client::Share(_, queue) = self.client {
@@ -313,7 +319,8 @@ impl Client {
             Self::Share(fill, queue) => {
                 let records = queue.topic_records();
                 ketcd(&format!(
-                    "perf produce --topic {} -p 1 --record-size 100 --warmup 0s --records {records} {fill} -b {address}",
+                    "perf produce --topic {} -p 1 --record-size 100 --warmup 0s --records {records} {fill} \
+                     -b {address}",
                     queue.topic
                 ));
                 Done::of_records(0, 0.0)
@@ -323,8 +330,8 @@ impl Client {
             }
             Self::JavaProducer => {
                 let arguments = format!(
-                    "ProducerPerformance --topic java --num-records {records} --record-size {RECORD_BYTES} --throughput -1 \
-                     --producer-props bootstrap.servers={address}"
+                    "ProducerPerformance --topic java --num-records {records} --record-size {RECORD_BYTES} \
+                     --throughput -1 --producer-props bootstrap.servers={address}"
                 );
                 let output = output(&mut java(&arguments));
                 // "900000 records sent, 250000.0 records/sec (238.42 MB/sec), ..."
@@ -335,11 +342,12 @@ impl Client {
             }
             Self::JavaConsumer => {
                 let arguments = format!(
-                    "ConsumerPerformance --topic java --bootstrap-server {address} --messages {records} --hide-header \
-                     --timeout 60000"
+                    "ConsumerPerformance --topic java --bootstrap-server {address} --messages {records} \
+                     --hide-header --timeout 60000"
                 );
                 let output = output(&mut java(&arguments));
-                // start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec, rebalance.time.ms, ...
+                // start.time, end.time, data.consumed.in.MB, MB.sec, data.consumed.in.nMsg, nMsg.sec,
+                // rebalance.time.ms, ...
                 let summary = output.lines().rfind(|line| line.matches(',').count() >= 9).expect("a summary");
                 let fields: Vec<&str> = summary.split(", ").collect();
                 let number = |index: usize| fields[index].parse::<f64>().expect("a number");

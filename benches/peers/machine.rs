@@ -49,8 +49,8 @@ pub fn measure(data: &Path, table: &mut Table) {
     add("100 B appended and fdatasync: p50", "us", median(&syncs(&preallocated(data, "synced"))));
 }
 
-/// Waits until the disk has been quiet for a second, at most ten. After a sync of gigabytes, the host of a virtual machine still writes: for
-/// seconds, some syncs of a few bytes take 100 ms.
+/// Waits until the disk has been quiet for a second, at most ten. After a sync of gigabytes, the host of a
+/// virtual machine still writes: for seconds, some syncs of a few bytes take 100 ms.
 pub fn wait_for_disk(data: &Path) {
     let file = tempfile::tempfile_in(data).expect("a file");
     let begun = Instant::now();

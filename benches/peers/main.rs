@@ -1,12 +1,13 @@
-//! ketcd and Apache Kafka in turns on this machine, with the costs of the machine itself in the same run: `make bench-peers`.
-//! Prints a table in markdown and writes it, with every run, to `target/bench-peers`.
+//! ketcd and Apache Kafka in turns on this machine, with the costs of the machine itself in the same run:
+//! `make bench-peers`. Prints a table in markdown and writes it, with every run, to `target/bench-peers`.
 //!
-//! `KETCD_BENCH_ROUNDS` is the number of rounds (3), `KETCD_BENCH_SECONDS` the measured time of each load (3). Names of loads
-//! as arguments select some: `cargo bench -p ketcd --bench peers -- large durable`. `application-` selects all whose
-//! names begin so. `KETCD_BENCH_KAFKA=0` leaves Kafka out, and `KETCD_BENCH_EARLIER=PATH` adds another build of ketcd.
+//! `KETCD_BENCH_ROUNDS` is the number of rounds (3), `KETCD_BENCH_SECONDS` the measured time of each load
+//! (3). Names of loads as arguments select some: `cargo bench -p ketcd --bench peers -- large durable`.
+//! `application-` selects all whose names begin so. `KETCD_BENCH_KAFKA=0` leaves Kafka out, and
+//! `KETCD_BENCH_EARLIER=PATH` adds another build of ketcd.
 //!
-//! CPU time is that of the whole machine without the client's. So it includes kernel threads, which write the records to the disk. The
-//! machine must be idle otherwise; its CPU use without load is the first row.
+//! CPU time is that of the whole machine without the client's. So it includes kernel threads, which write the
+//! records to the disk. The machine must be idle otherwise; its CPU use without load is the first row.
 
 #![allow(
     clippy::expect_used,
@@ -225,7 +226,8 @@ fn measure_tls(subject: Subject, loads: &[Load], folder: &Path, settings: &[Stri
 }
 
 fn run(subject: Subject, loads: &[Load], broker: &Broker, data: &Path, table: &mut Table) {
-    // A JVM that has just started spends most of its CPU time on compiling, and would lose the first loads for that reason alone.
+    // A JVM that has just started spends most of its CPU time on compiling, and would lose the first loads
+    // for that reason alone.
     if subject == Subject::Kafka {
         loads.iter().take(4).for_each(|load| load.warm_up(&broker.bootstrap()));
     }

@@ -1,5 +1,5 @@
-//! Members of a share group that work off one partition. Each fetch accepts the records of the one before, as Kafka's client does by
-//! default. They do not look at the records, so they cost little.
+//! Members of a share group that work off one partition. Each fetch accepts the records of the one before, as
+//! Kafka's client does by default. They do not look at the records, so they cost little.
 
 use std::path::Path;
 use std::sync::atomic::{AtomicU32, Ordering};
@@ -13,7 +13,8 @@ use ketcd::protocol::messages::share_fetch::RECORD_LIMIT;
 use crate::cpu;
 use crate::table::Figure;
 
-/// Enough for 500 records. With the default of its client, 50 MiB, each fetch from a long log takes Apache Kafka tens of milliseconds.
+/// Enough for 500 records. With the default of its client, 50 MiB, each fetch from a long log takes Apache
+/// Kafka tens of milliseconds.
 const FETCH_BYTES: i32 = 80 << 10;
 
 const IDLE_TOPIC: &str = "share-without-records";

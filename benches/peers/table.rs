@@ -59,7 +59,8 @@ impl Table {
         std::fs::write(self.folder.join("table.md"), self.markdown()).expect("the table is written");
     }
 
-    /// Medians, with the smallest and the largest value. A ratio is ketcd's value divided by the other one of the same round.
+    /// Medians, with the smallest and the largest value. A ratio is ketcd's value divided by the other one of
+    /// the same round.
     pub fn markdown(&self) -> String {
         let mut text = "| this machine | |\n|---|---|\n".to_owned();
         for row in &self.rows {

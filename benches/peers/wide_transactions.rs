@@ -1,5 +1,5 @@
-//! Twelve Java producers whose transactions each write to 120 partitions with three replicas, as Kafka Streams and Flink do. Clients and
-//! brokers use TLS.
+//! Twelve Java producers whose transactions each write to 120 partitions with three replicas, as Kafka
+//! Streams and Flink do. Clients and brokers use TLS.
 
 use std::path::Path;
 use std::process::Command;

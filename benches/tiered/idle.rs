@@ -1,4 +1,5 @@
-//! The proxy counts the calls of a broker whose partitions have remote segments and a local tail, but no clients. A round may start every 500 ms.
+//! The proxy counts the calls of a broker whose partitions have remote segments and a local tail, but no
+//! clients. A round may start every 500 ms.
 
 use std::time::Duration;
 

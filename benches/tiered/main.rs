@@ -1,9 +1,12 @@
-//! Tiered storage, beside Apache Kafka with its folder store where that can do the same: `make bench-tiered`. Prints a table in Markdown.
+//! Tiered storage, beside Apache Kafka with its folder store where that can do the same: `make bench-tiered`.
+//! Prints a table in Markdown.
 //!
-//! Arguments: names of [`ROWS`] choose some, `scale=0.1` multiplies the amounts of data and the measured times, `rounds=3` is how often
-//! `produce` and `read` are repeated, and `kafka=0` leaves Kafka out. The file of each row has its method.
+//! Arguments: names of [`ROWS`] choose some, `scale=0.1` multiplies the amounts of data and the measured
+//! times, `rounds=3` is how often `produce` and `read` are repeated, and `kafka=0` leaves Kafka out. The file
+//! of each row has its method.
 //!
-//! The broker and `ketcd perf` are the program that `KETCD_BENCH_BROKER` names. The S3 server is MinIO, on the same processors and disk.
+//! The broker and `ketcd perf` are the program that `KETCD_BENCH_BROKER` names. The S3 server is MinIO, on
+//! the same processors and disk.
 
 #![allow(
     clippy::expect_used,

@@ -1,6 +1,8 @@
-//! One consumer reads the evicted records of 100 partitions, all in each fetch. ketcd's cache has room for a sixth of their first blocks.
+//! One consumer reads the evicted records of 100 partitions, all in each fetch. ketcd's cache has room for a
+//! sixth of their first blocks.
 //!
-//! Calls to S3 take [`LATENCY`] longer. The consumer is part of this program, and looks only at the headers of batches.
+//! Calls to S3 take [`LATENCY`] longer. The consumer is part of this program, and looks only at the headers
+//! of batches.
 
 use std::time::{Duration, Instant};
 
@@ -68,7 +70,8 @@ fn peaks(subject: Subject, broker: &Broker, is_done: impl Fn() -> bool) -> [f64;
     [memory as f64, cache]
 }
 
-/// Reads each partition up to its offset in `ends`. Returns MB/s, and the longest time in which a partition got no records.
+/// Reads each partition up to its offset in `ends`. Returns MB/s, and the longest time in which a partition
+/// got no records.
 async fn read(address: String, ends: Vec<i64>) -> (f64, Duration) {
     let mut peer = harness::client::connect(&address).await;
     let begun = Instant::now();

@@ -1,7 +1,9 @@
-//! A producer at a fixed rate writes in turns to a tiered topic and to another one of the same broker. Both keep as much on the disk.
+//! A producer at a fixed rate writes in turns to a tiered topic and to another one of the same broker. Both
+//! keep as much on the disk.
 //!
-//! The CPU time is that of the broker's process, until all sealed segments have left the disk. It lacks that of the S3 server, but has the
-//! writes into a folder. The S3 server stands for one on another machine, so it runs only where a processor is idle.
+//! The CPU time is that of the broker's process, until all sealed segments have left the disk. It lacks that
+//! of the S3 server, but has the writes into a folder. The S3 server stands for one on another machine, so it
+//! runs only where a processor is idle.
 
 use std::time::Duration;
 

@@ -1,6 +1,8 @@
-//! `ketcd perf consume` reads the evicted records of one partition once, in fetches of 1 MiB. The store's files are in the page cache.
+//! `ketcd perf consume` reads the evicted records of one partition once, in fetches of 1 MiB. The store's
+//! files are in the page cache.
 //!
-//! Calls to S3 take [`LATENCY`] longer. For comparison, this program reads the same remote segments through the same proxy, without a broker.
+//! Calls to S3 take [`LATENCY`] longer. For comparison, this program reads the same remote segments through
+//! the same proxy, without a broker.
 
 use std::time::Instant;
 

@@ -1,7 +1,9 @@
-//! The broker's CPU time for a round and for lookups, in a partition with some remote segments and in one with ten times as many.
+//! The broker's CPU time for a round and for lookups, in a partition with some remote segments and in one
+//! with ten times as many.
 //!
-//! A remote segment is one small record, and log and store are in memory: so the list of remote segments is as large a part of the cost as it can be. A round
-//! includes the request that seals a segment, and those that ask whether it is evicted. Each lookup is the first one in its remote segment.
+//! A remote segment is one small record, and log and store are in memory: so the list of remote segments is
+//! as large a part of the cost as it can be. A round includes the request that seals a segment, and those
+//! that ask whether it is evicted. Each lookup is the first one in its remote segment.
 
 use std::time::{Duration, Instant};
 

@@ -1,6 +1,8 @@
-//! A partition gets a second replica: the time from the reassignment until the metadata has it in sync. Each run has new brokers.
+//! A partition gets a second replica: the time from the reassignment until the metadata has it in sync. Each
+//! run has new brokers.
 //!
-//! The leader's records are in the page cache, as far as they fit. The local part is up to one segment larger than its limit.
+//! The leader's records are in the page cache, as far as they fit. The local part is up to one segment larger
+//! than its limit.
 
 use std::time::{Duration, Instant};
 

@@ -85,12 +85,14 @@ impl Topic {
         // With one request in flight, no partition gets far ahead of the others.
         let inflight = if partitions > 1 { 1 } else { 5 };
         self.perf(&format!(
-            "produce --record-size {RECORD_BYTES} --records {records} --connections {partitions} --inflight {inflight}"
+            "produce --record-size {RECORD_BYTES} --records {records} --connections {partitions} --inflight \
+             {inflight}"
         ));
         self.until_evicted().await
     }
 
-    /// Waits until the disk has only what the topic keeps there. Returns the first local offset of each partition.
+    /// Waits until the disk has only what the topic keeps there. Returns the first local offset of each
+    /// partition.
     pub async fn until_evicted(&self) -> Vec<i64> {
         let kept =
             self.shape.local_bytes.map_or(u64::MAX, |bytes| bytes + self.shape.segment_bytes) / RECORD_BYTES;

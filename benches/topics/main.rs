@@ -1,5 +1,6 @@
-//! What changes, failures and starts cost beside many topics of one partition with three replicas: three brokers of ketcd with an etcd, and
-//! three of Apache Kafka. Prints a table with a column for each argument, such as `ketcd:100000` or `kafka:1000`.
+//! What changes, failures and starts cost beside many topics of one partition with three replicas: three
+//! brokers of ketcd with an etcd, and three of Apache Kafka. Prints a table with a column for each argument,
+//! such as `ketcd:100000` or `kafka:1000`.
 
 #![allow(clippy::expect_used, clippy::unwrap_used, clippy::indexing_slicing, clippy::disallowed_methods)]
 
@@ -16,15 +17,18 @@ use requests::{all_topics, create, delete, name, produce, without_new_leader};
 use rustix::process::Signal;
 use tokio::time::sleep;
 
-/// Without arguments. Kafka needs an open file for each partition, which 100,000 topics exceed on most machines.
+/// Without arguments. Kafka needs an open file for each partition, which 100,000 topics exceed on most
+/// machines.
 const COLUMNS: [&str; 5] = ["ketcd:1000", "ketcd:10000", "ketcd:100000", "kafka:1000", "kafka:10000"];
 /// Topics in one request.
 const BATCH: usize = 1_000;
 /// Topics that are created one by one.
 const SINGLE_CREATIONS: u32 = 200;
-/// How long brokers may finish their work before the next measurement, and how long idle brokers are measured.
+/// How long brokers may finish their work before the next measurement, and how long idle brokers are
+/// measured.
 const IDLE_PERIOD: Duration = Duration::from_secs(20);
-/// Topics whose leader is asked for during elections. Asking for all would take the processors from the elections.
+/// Topics whose leader is asked for during elections. Asking for all would take the processors from the
+/// elections.
 const SAMPLE: usize = 40;
 
 /// The cells of one column, with the titles of their rows.
@@ -147,7 +151,8 @@ fn ask_admin_port(cluster: &Cluster, column: &mut Column) {
     }
 }
 
-/// Kills broker 3. Asks for a sample of its topics, with the first and the last one by id, and then once for all.
+/// Kills broker 3. Asks for a sample of its topics, with the first and the last one by id, and then once for
+/// all.
 async fn kill(cluster: &mut Cluster, column: &mut Column) {
     let mut peer = cluster.brokers[&1].peer().await;
     let led_by = |topics: Vec<MetadataResponseTopic>, leaders: &[i32]| -> Vec<_> {

@@ -35,7 +35,8 @@ pub async fn delete(peer: &mut BrokerConn, names: impl IntoIterator<Item = Topic
     assert!(response.responses.iter().all(|topic| topic.error_code == 0), "{:?}", response.responses.first());
 }
 
-/// Finds the leader of a topic and produces to it with acks=all, until a record is acknowledged. `peers`: the brokers 1 to 3.
+/// Finds the leader of a topic and produces to it with acks=all, until a record is acknowledged. `peers`: the
+/// brokers 1 to 3.
 pub async fn produce(peers: &mut [BrokerConn], topic: &TopicName) {
     let asked = MetadataRequestTopic::default().with_name(Some(topic.clone()));
     let metadata =
@@ -65,7 +66,8 @@ pub async fn all_topics(peer: &mut BrokerConn) -> Vec<MetadataResponseTopic> {
     topics
 }
 
-/// Those of `topics` that `gone` leads, or no broker. Not asked with Metadata, whose response ketcd delays during an election.
+/// Those of `topics` that `gone` leads, or no broker. Not asked with Metadata, whose response ketcd delays
+/// during an election.
 pub async fn without_new_leader(peer: &mut BrokerConn, topics: &[TopicName], gone: i32) -> Vec<TopicName> {
     let asked = topics.iter().map(|name| TopicRequest::default().with_name(name.clone()));
     let request = DescribeTopicPartitionsRequest::default().with_topics(asked.collect());

@@ -133,7 +133,8 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
             Some("fewer replicas are in sync than min.insync.replicas asks for: ketcd cluster health")
         }
         ErrorCode::PreferredLeaderNotAvailable => Some(
-            "repeat the election when the preferred replica is in sync again; ketcd cluster health says what it needs",
+            "repeat the election when the preferred replica is in sync again; ketcd cluster health says what \
+             it needs",
         ),
         ErrorCode::InvalidConfig => Some("what a key means and allows: ketcd config explain KEY"),
         ErrorCode::SecurityDisabled => {
@@ -150,22 +151,27 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
         | ErrorCode::GroupAuthorizationFailed
         | ErrorCode::ClusterAuthorizationFailed
         | ErrorCode::TransactionalIdAuthorizationFailed => Some(
-            "no ACL gives this user the permission: ketcd acl list --user USER; the broker logs what it denied",
+            "no ACL gives this user the permission: ketcd acl list --user USER; the broker logs what \
+             it denied",
         ),
         ErrorCode::KafkaStorageError => Some(
-            "the broker's disk is full or failed, or the bucket of a tiered topic cannot be used: ketcd cluster health",
+            "the broker's disk is full or failed, or the bucket of a tiered topic cannot be used: ketcd \
+             cluster health",
         ),
         ErrorCode::PolicyViolation => Some(
-            "a limit or a setting of the cluster forbids this; list the settings: ketcd config describe --all",
+            "a limit or a setting of the cluster forbids this; list the settings: ketcd config \
+             describe --all",
         ),
         ErrorCode::TopicDeletionDisabled => Some(
-            "the brokers have delete.topic.enable=false; to delete only the records: ketcd topic trim NAME --before end",
+            "the brokers have delete.topic.enable=false; to delete only the records: ketcd topic trim NAME \
+             --before end",
         ),
         ErrorCode::InvalidRecord => {
             Some("a compacted topic needs a key for each record: --key KEY, or -k SEPARATOR")
         }
         ErrorCode::InvalidTimestamp => Some(
-            "the topic limits timestamps with message.timestamp.before.max.ms and message.timestamp.after.max.ms; check the producer's clock",
+            "the topic limits timestamps with message.timestamp.before.max.ms and \
+             message.timestamp.after.max.ms; check the producer's clock",
         ),
         ErrorCode::InvalidPartitions => Some(
             "a topic has at least one partition, and their number can only grow: ketcd topic describe NAME",
@@ -199,7 +205,8 @@ impl From<ClientError> for Error {
             ],
             ClientError::Unresolved { .. } => &[
                 "name a broker that this machine can resolve: -b HOST:PORT",
-                "if the name came from a broker's metadata, its advertised.listeners must be a name that clients know",
+                "if the name came from a broker's metadata, its advertised.listeners must be a name that \
+                 clients know",
             ],
             ClientError::ConnectTimeout { .. } => &[
                 "is the address reachable from here (firewall, advertised.listeners)? --timeout waits longer",
@@ -208,18 +215,22 @@ impl From<ClientError> for Error {
                 &["this listener requires TLS: -X security.protocol=SSL, or SASL_SSL with a user"]
             }
             ClientError::Tls { .. } => &[
-                "name the CA certificate that signed the broker's TLS certificate: -X ssl.truststore.location=FILE",
-                "the broker's name must be in its certificate; -X ssl.endpoint.identification.algorithm= skips that check",
+                "name the CA certificate that signed the broker's TLS certificate: -X \
+                 ssl.truststore.location=FILE",
+                "the broker's name must be in its certificate; -X ssl.endpoint.identification.algorithm= \
+                 skips that check",
             ],
-            ClientError::Login { .. } => &[
-                "check the SASL credentials: -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=USER -X sasl.password=PASSWORD",
-            ],
+            ClientError::Login { .. } => {
+                &["check the SASL credentials: -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=USER -X \
+                 sasl.password=PASSWORD"]
+            }
             ClientError::LooksLikeHttp { .. } => {
                 &["that port serves HTTP; a broker's Kafka port is usually 9092"]
             }
-            ClientError::Closed { .. } => &[
-                "the listener may require TLS or SASL: check -X security.protocol; or this is not a Kafka port, which is usually 9092",
-            ],
+            ClientError::Closed { .. } => {
+                &["the listener may require TLS or SASL: check -X security.protocol; or this is not a Kafka \
+                 port, which is usually 9092"]
+            }
             ClientError::Timeout { .. } => {
                 &["--timeout waits longer; `ketcd cluster health` checks the brokers"]
             }

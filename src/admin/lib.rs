@@ -1,6 +1,8 @@
-//! Questions to a cluster and changes of it, for the commands and the web UI. They use Kafka's protocol, so they work with any Kafka broker.
+//! Questions to a cluster and changes of it, for the commands and the web UI. They use Kafka's protocol, so
+//! they work with any Kafka broker.
 //!
-//! Results are types whose JSON is stable, and an [`Error`] says with its kind what has happened. Nothing here parses options or prints.
+//! Results are types whose JSON is stable, and an [`Error`] says with its kind what has happened. Nothing
+//! here parses options or prints.
 //!
 //! Read first: [`error`], then [`client`].
 #![cfg(unix)]

@@ -10,7 +10,8 @@ use super::error::{Error, ErrorKind, Outcome};
 const PAUSE_MIN: Duration = Duration::from_millis(20);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
 
-/// Repeats `attempt` for at most `limit` while it fails with a temporary error or, if there is a limit, with an unreachable broker.
+/// Repeats `attempt` for at most `limit` while it fails with a temporary error or, if there is a limit, with
+/// an unreachable broker.
 pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
     let mut backoff = Backoff::start(limit);
     loop {
@@ -21,8 +22,8 @@ pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() ->
     }
 }
 
-/// As [`retry`], for requests whose broker may be replaced by another. One attempt at a silent host takes the whole `limit`, so its
-/// successor gets one more.
+/// As [`retry`], for requests whose broker may be replaced by another. One attempt at a silent host takes the
+/// whole `limit`, so its successor gets one more.
 pub async fn retry_with_failover<T>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Outcome<T>,

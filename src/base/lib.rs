@@ -1,4 +1,5 @@
-//! What all parts of ketcd build on: types, system calls, security, configuration, the Kafka protocol and its client.
+//! What all parts of ketcd build on: types, system calls, security, configuration, the Kafka protocol and its
+//! client.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,7 +1,9 @@
 //! Wrappers around the macros of `tracing` that give each log line a stable target.
 //!
-//! Operators filter by target, as in `ketcd::log=debug`, so a target must not change when code moves to another crate. The target is
-//! therefore the module's path in the library `ketcd`: `ketcd::log::cleaner`, where `tracing` would take `ketcd_log::cleaner`. A line that has moved to another module names its released target with `target:`.
+//! Operators filter by target, as in `ketcd::log=debug`, so a target must not change when code moves to
+//! another crate. The target is therefore the module's path in the library `ketcd`: `ketcd::log::cleaner`,
+//! where `tracing` would take `ketcd_log::cleaner`. A line that has moved to another module names its
+//! released target with `target:`.
 
 /// The library re-exports the modules of this crate one by one, and every other crate as a whole.
 const BASE: &[u8] = b"ketcd_base";

@@ -1,5 +1,6 @@
-//! The error of a request, or of a part of it. Code that knows the reason builds an [`ApiError`]; errors of lower layers get their Kafka
-//! error code here. Each match is exhaustive, so a new variant does not compile without a code.
+//! The error of a request, or of a part of it. Code that knows the reason builds an [`ApiError`]; errors of
+//! lower layers get their Kafka error code here. Each match is exhaustive, so a new variant does not compile
+//! without a code.
 
 use kafka_protocol::protocol::StrBytes;
 use ketcd_base::types::InvalidTopicName;

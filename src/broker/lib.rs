@@ -1,6 +1,8 @@
-//! The broker: connects the modules of the lower layers, and runs the tasks that follow the cluster's metadata.
+//! The broker: connects the modules of the lower layers, and runs the tasks that follow the cluster's
+//! metadata.
 //!
-//! Each part has a type that owns its state and holds the parts that it uses. A part uses only those in the rows above its own.
+//! Each part has a type that owns its state and holds the parts that it uses. A part uses only those in the
+//! rows above its own.
 //!
 //! | module | type | subject |
 //! |---|---|---|
@@ -96,8 +98,8 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// Creates a broker. To be called on the control runtime. It serves no partition before [`reconcile::run`] has applied the first
-    /// image.
+    /// Creates a broker. To be called on the control runtime. It serves no partition before
+    /// [`reconcile::run`] has applied the first image.
     pub fn new(cx: Arc<BrokerContext>, security: Arc<ClientSecurity>) -> Arc<Self> {
         Arc::new_cyclic(|broker| {
             let peers = Peers::new(cx.clone(), security);
@@ -207,7 +209,8 @@ impl Broker {
         self.cx.broker_config()
     }
 
-    /// Ends every wait: parked fetches return the data that is there, parked JoinGroup requests return NOT_COORDINATOR.
+    /// Ends every wait: parked fetches return the data that is there, parked JoinGroup requests return
+    /// NOT_COORDINATOR.
     pub fn stop_waiting(&self) {
         for coordinator in self.coordinators.all() {
             coordinator.stop();
@@ -225,7 +228,8 @@ impl Broker {
     }
 }
 
-/// Runs the tasks of a coordinator on a part that is built after the coordinator, and holds it. So the references are weak.
+/// Runs the tasks of a coordinator on a part that is built after the coordinator, and holds it. So the
+/// references are weak.
 fn run_on<P: Send + Sync + 'static, T: Send + 'static, F: Future + Send + 'static>(
     broker: &Weak<Broker>,
     part: fn(&Broker) -> &Arc<P>,

@@ -1,8 +1,9 @@
-//! Applies each metadata image: opens the logs of partitions assigned to this broker, gives each partition its role from the image, and
-//! applies configuration. One task applies the images in order; it is the only writer of
-//! [`Partitions`](super::context::partitions::Partitions).
+//! Applies each metadata image: opens the logs of partitions assigned to this broker, gives each partition
+//! its role from the image, and applies configuration. One task applies the images in order; it is the only
+//! writer of [`Partitions`](super::context::partitions::Partitions).
 //!
-//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`], which runs in other tasks.
+//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`], which
+//! runs in other tasks.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -82,9 +83,11 @@ struct Reconciler {
     /// This broker's id and epoch when `seen` was applied.
     me: ReplicaEntry,
     remover: ReplicaRemover,
-    /// A partition went offline or came back online, or the corrected image has changed: `seen` must be applied again.
+    /// A partition went offline or came back online, or the corrected image has changed: `seen` must be
+    /// applied again.
     roles_are_due: bool,
-    /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic on.
+    /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic
+    /// on.
     sweep: Option<TopicId>,
     /// Topics with partitions that could not be opened: the next run tries again.
     not_opened: BTreeSet<TopicId>,
@@ -114,7 +117,8 @@ impl Reconciler {
         }
     }
 
-    /// Brings this broker from the last image to `image`. Costs what has changed, unless the change affects every topic.
+    /// Brings this broker from the last image to `image`. Costs what has changed, unless the change affects
+    /// every topic.
     fn carry_out(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
         let me = self.cx.replica_entry();
         let brokers_changed = !self.seen.has_same_brokers(image);
@@ -220,8 +224,8 @@ impl Reconciler {
         self.cx.partitions.change(put, removed);
     }
 
-    /// Passes the broker registrations to the next batch of partitions that this broker leads. It works in batches because, when a broker
-    /// has died, the elections for its partitions need this thread.
+    /// Passes the broker registrations to the next batch of partitions that this broker leads. It works in
+    /// batches because, when a broker has died, the elections for its partitions need this thread.
     fn sweep_next(&mut self) {
         let Some(from) = self.sweep else { return };
         let (topics, next) = self.seen.topics_from(from, SWEEP_BATCH);
@@ -234,8 +238,8 @@ impl Reconciler {
         self.sweep = next;
     }
 
-    /// Whether this broker holds a topic under another name than it has in `image`. A restore causes that, and so does an undelete under a new
-    /// name if this broker has missed the deletion.
+    /// Whether this broker holds a topic under another name than it has in `image`. A restore causes that,
+    /// and so does an undelete under a new name if this broker has missed the deletion.
     fn is_renamed(&self, image: &ClusterImage, id: TopicId) -> bool {
         let held = self.cx.partitions.topic_by_id(id);
         held.zip(image.topic_by_id(id)).is_some_and(|(held, topic)| held.name != topic.name)
@@ -252,7 +256,8 @@ impl Reconciler {
         self.remover.keep(|id| ids.contains(&id))
     }
 
-    /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so their logs stay.
+    /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so
+    /// their logs stay.
     fn lost_topics(&mut self, image: &ClusterImage, changed: &BTreeSet<TopicId>) -> Vec<TopicId> {
         let lost: Vec<_> = changed.iter().filter(|id| !image.topics.contains_key(*id)).copied().collect();
         for held in lost.iter().filter_map(|id| self.cx.partitions.topic_by_id(*id)) {
@@ -295,7 +300,11 @@ impl Reconciler {
                 if existed && let Some(directory) = self.cx.log_dirs.in_offline_dir(&name) {
                     // A new log in another directory would hide the old one.
                     if !is_retry {
-                        error!(partition = %name, directory = %directory.display(), "the log of this partition may be in a directory that cannot be used: repair the directory, or remove it from log.dirs to give up its logs");
+                        error!(
+                            partition = %name, directory = %directory.display(),
+                            "the log of this partition may be in a directory that cannot be used: repair the \
+                             directory, or remove it from log.dirs to give up its logs"
+                        );
                     }
                     self.in_offline_dir.insert((source.id, index));
                     not_opened = true;
@@ -306,10 +315,12 @@ impl Reconciler {
                         let clock = self.cx.clock.clone();
                         let partition_events = Arc::clone(&self.broker.replicas.partition_events);
                         let losses = &self.broker.replicas.losses;
-                        let partition = Partition::new(name, source.id, log, clock, partition_events, Arc::clone(losses));
+                        let partition =
+                            Partition::new(name, source.id, log, clock, partition_events, Arc::clone(losses));
                         // Whether the replica was assigned here before this process started.
                         let was_here = !state.adding.contains(&me.id) && is_older;
-                        let is_given_up = image.is_restored_from_bucket() && image.is_from_backup(source, state);
+                        let is_given_up =
+                            image.is_restored_from_bucket() && image.is_from_backup(source, state);
                         if was_here && !is_given_up && self.cx.log_dirs.misses_files(partition.log()) {
                             drop(partition.take_offline(OfflineReason::Gone));
                             self.missing_logs += 1;
@@ -322,7 +333,10 @@ impl Reconciler {
                         Some(partition)
                     }
                     Err(cause) => {
-                        error!(partition = %name, %cause, "partition cannot be opened: it is offline here until a retry succeeds");
+                        error!(
+                            partition = %name, %cause,
+                            "partition cannot be opened: it is offline here until a retry succeeds"
+                        );
                         not_opened = true;
                         None
                     }
@@ -371,8 +385,8 @@ impl Reconciler {
     }
 }
 
-/// Logs are recovered in the order in which they are opened. The groups and transactions of all topics wait for the internal ones, and no
-/// other broker can serve a topic with one replica meanwhile.
+/// Logs are recovered in the order in which they are opened. The groups and transactions of all topics wait
+/// for the internal ones, and no other broker can serve a topic with one replica meanwhile.
 fn in_order_of_recovery<'i>(topics: impl Iterator<Item = &'i Arc<TopicImage>>) -> Vec<&'i Arc<TopicImage>> {
     let mut ordered: Vec<_> = topics.collect();
     ordered.sort_by_cached_key(|topic| {
@@ -408,18 +422,22 @@ fn configure_log_dirs(cx: &BrokerContext, dynamic: &Dynamic<'_>) {
     cx.log_dirs.set_producer_id_expiration(cx.config.producer_id_expiration_ms(dynamic));
 }
 
-/// Starts a role in the background if it cannot begin immediately, because a log needs recovery or operations of an earlier role are still
-/// running. Requests that arrive earlier wait for it.
+/// Starts a role in the background if it cannot begin immediately, because a log needs recovery or operations
+/// of an earlier role are still running. Requests that arrive earlier wait for it.
 fn begin_in_background(partition: &Arc<Partition>) {
     if let MaybeFuture::Pending(recovered) = partition.ready() {
         let name = partition.name().clone();
         task::spawn(async move {
-            // The log reports damage itself, and the replica is taken offline. A closed log was deleted, or its broker stops.
+            // The log reports damage itself, and the replica is taken offline. A closed log was deleted, or
+            // its broker stops.
             if let Err(cause) = recovered.await
                 && !cause.is_damage()
                 && !matches!(cause, Unusable::Closed)
             {
-                error!(partition = %name, %cause, "log cannot be recovered: the partition is offline on this broker");
+                error!(
+                    partition = %name, %cause,
+                    "log cannot be recovered: the partition is offline on this broker"
+                );
             }
         });
     }

@@ -1,7 +1,7 @@
 //! Sends requests between coordinators and leaders through a third broker while their own link is broken.
 //!
-//! Both ends of that link go on leading. Without a way between them, each transaction and share group that needs both would stand still.
-//! The client id of such a request names its destination.
+//! Both ends of that link go on leading. Without a way between them, each transaction and share group that
+//! needs both would stand still. The client id of such a request names its destination.
 
 use std::time::Duration;
 
@@ -41,7 +41,8 @@ impl Peers {
         self.ask_broker(through, &Relayed { to, request }).await
     }
 
-    /// Any broker that can forward, if the link to `to` is not up. One that does not reach `to` either fails, and a retry takes another one.
+    /// Any broker that can forward, if the link to `to` is not up. One that does not reach `to` either fails,
+    /// and a retry takes another one.
     fn relay_to(&self, to: BrokerId) -> Option<BrokerId> {
         let links = &self.cx.links;
         let is_up = |id| links.to(id).state() == LinkState::Up;

@@ -1,7 +1,7 @@
 //! Stray logs: logs whose topic is not in etcd. An operator can adopt or delete them.
 //!
-//! Every broker lists its stray logs in the read-only entry [`STRAYS`] of its configuration. A topic can adopt the logs of a
-//! topic id ([`super::admin::adoption`]); a deletion of that topic id deletes them.
+//! Every broker lists its stray logs in the read-only entry [`STRAYS`] of its configuration. A topic can
+//! adopt the logs of a topic id ([`super::admin::adoption`]); a deletion of that topic id deletes them.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -33,13 +33,14 @@ pub(super) struct ClusterStrays {
     pub incomplete: Option<String>,
 }
 
-/// A search for stray logs that runs at most once: a request with many unknown topic ids needs only one search.
+/// A search for stray logs that runs at most once: a request with many unknown topic ids needs only one
+/// search.
 #[derive(Debug, Default)]
 pub struct StraySearch(OnceCell<ClusterStrays>);
 
 impl StraySearch {
-    /// Finds the stray logs of a topic id. Returns the name of the topic and the brokers that have the logs; `None` if no broker that
-    /// responded has any.
+    /// Finds the stray logs of a topic id. Returns the name of the topic and the brokers that have the logs;
+    /// `None` if no broker that responded has any.
     pub(crate) async fn find(
         &self,
         logs: &Arc<StrayLogs>,
@@ -78,7 +79,8 @@ impl StrayLogs {
     pub fn strays(&self) -> Vec<Stray> {
         let mut strays = self.including_deleted();
         let image = self.cx.image();
-        // A log with the id of a topic in use waits for an election ([`crate::election::after_restore`]). A deletion of that id would delete the topic.
+        // A log with the id of a topic in use waits for an election ([`crate::election::after_restore`]). A
+        // deletion of that id would delete the topic.
         strays.retain(|stray| stray.topic_id.is_none_or(|id| !image.topics.contains_key(&id)));
         strays.retain(|stray| stray.set_aside.is_none());
         strays
@@ -95,7 +97,8 @@ impl StrayLogs {
         })
     }
 
-    /// The stray logs of this broker and their end offsets. Blocks on the disk: reads the batch headers of each log's last segment.
+    /// The stray logs of this broker and their end offsets. Blocks on the disk: reads the batch headers of
+    /// each log's last segment.
     pub fn stray_logs(&self) -> Vec<StrayLog> {
         let image = self.cx.image();
         let describe = |stray: Stray| {
@@ -124,7 +127,8 @@ impl StrayLogs {
         strays.filter(|stray| !is_of_topic_in_use(stray)).filter_map(describe).collect()
     }
 
-    /// The stray logs of all registered brokers. Only one search runs at a time: every broker reads its directories for it.
+    /// The stray logs of all registered brokers. Only one search runs at a time: every broker reads its
+    /// directories for it.
     pub(super) async fn find_strays(self: &Arc<Self>) -> ClusterStrays {
         let _searching = self.search.lock().await;
         let here = Arc::clone(self);

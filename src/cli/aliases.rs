@@ -1,4 +1,5 @@
-//! The option names of Kafka's tools, kcat and rpk. Each is accepted as an alias, or the error names the right option.
+//! The option names of Kafka's tools, kcat and rpk. Each is accepted as an alias, or the error names the
+//! right option.
 
 use std::ffi::OsString;
 
@@ -61,7 +62,8 @@ pub fn with_aliases(command: Command) -> Command {
     command.mut_subcommands(with_aliases)
 }
 
-/// Turns `--topic NAME` into `NAME` if that is the `error`, and the command has such an argument. Returns whether it did.
+/// Turns `--topic NAME` into `NAME` if that is the `error`, and the command has such an argument. Returns
+/// whether it did.
 pub fn make_argument(root: &Command, arguments: &mut Vec<OsString>, error: &clap::Error) -> bool {
     let Some(unknown) = unknown_option(error) else { return false };
     let names = named(root, arguments).0.get_positionals().filter_map(Arg::get_value_names).flatten();

@@ -35,11 +35,17 @@ pub struct ApplyArgs {
     /// Only print the changes, and ask the cluster whether it would refuse one
     #[arg(long)]
     dry_run: bool,
-    /// Delete the resources of this owner that no owner's files list any more; Apache Kafka does not support this
+    /// Delete the resources of this owner that no owner's files list any more; Apache Kafka does not support
+    /// this
     #[arg(long)]
     prune: bool,
     /// Name of the owner of these files, for --prune
-    #[arg(long, value_name = "NAME", default_value = "default", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(
+        long,
+        value_name = "NAME",
+        default_value = "default",
+        value_parser = clap::builder::NonEmptyStringValueParser::new()
+    )]
     owner: String,
     /// Set the passwords of existing users without comparing them
     #[arg(long)]
@@ -213,7 +219,11 @@ fn without_owners(error: AdminError, prunes: bool, notes: &mut Vec<String>) -> O
         )),
         (true, false) => Ok(()),
         (false, false) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
-            notes.push("the owner of these resources is not recorded for --prune: that needs the DescribeConfigs and AlterConfigs permissions on the cluster".to_owned());
+            notes.push(
+                "the owner of these resources is not recorded for --prune: that needs the DescribeConfigs \
+                 and AlterConfigs permissions on the cluster"
+                    .to_owned(),
+            );
             Ok(())
         }
         (false, _) => Err(error.into()),

@@ -8,7 +8,8 @@ use super::{
 };
 use crate::prelude::*;
 
-/// The first screen: at most 24 lines of 80 columns (a test checks the size and that every command is listed).
+/// The first screen: at most 24 lines of 80 columns (a test checks the size and that every command is
+/// listed).
 const FIRST_SCREEN: &str = "\
 {name} {version}: a Kafka broker whose cluster metadata lives in etcd
 Usage: {usage}

@@ -8,7 +8,8 @@ use ketcd_admin::{Error, ErrorKind};
 use super::terminal::output;
 use super::terminal::screen::Screen;
 
-/// The exit codes of all commands (those above 3 are from `sysexits.h`). The comments of the variants are a table in `docs/commands.md`.
+/// The exit codes of all commands (those above 3 are from `sysexits.h`). The comments of the variants are a
+/// table in `docs/commands.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 #[repr(u8)]
 pub enum Exit {

@@ -1,7 +1,8 @@
-//! Helps a user who guesses the name of a command. Common guesses work, and for the others the error names the right command.
+//! Helps a user who guesses the name of a command. Common guesses work, and for the others the error names
+//! the right command.
 //!
-//! People run a suggestion without reading its help. So a command or an option that deletes is never suggested because of a similar spelling,
-//! but only for a word that asks for that deletion, such as `purge`.
+//! People run a suggestion without reading its help. So a command or an option that deletes is never
+//! suggested because of a similar spelling, but only for a word that asks for that deletion, such as `purge`.
 
 use std::ffi::OsString;
 
@@ -81,7 +82,8 @@ pub fn named<'c>(root: &'c Command, arguments: &[OsString]) -> (&'c Command, usi
     (command, position)
 }
 
-/// Turns a shortcut, or options before the command, into the usual form. Returns whether `arguments` have changed.
+/// Turns a shortcut, or options before the command, into the usual form. Returns whether `arguments` have
+/// changed.
 pub fn make_usual(root: &Command, arguments: &mut Vec<OsString>) -> bool {
     let (command, position) = named(root, arguments);
     let Some(word) = arguments.get(position) else { return false };
@@ -143,7 +145,8 @@ pub fn with_safe_hint(root: &Command, arguments: &[OsString], mut error: clap::E
     error
 }
 
-/// Removes the suggestions of this kind that delete. If the most similar one deletes, the others would mislead, so they go too.
+/// Removes the suggestions of this kind that delete. If the most similar one deletes, the others would
+/// mislead, so they go too.
 fn remove_deleting(error: &mut clap::Error, kind: ContextKind) {
     let deletes = |name: &String| DELETING.contains(&name.as_str());
     match error.get(kind).cloned() {

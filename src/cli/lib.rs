@@ -1,7 +1,8 @@
-//! The command line: commands that run a broker, that access a cluster over Kafka's protocol, and that read files and metadata.
+//! The command line: commands that run a broker, that access a cluster over Kafka's protocol, and that read
+//! files and metadata.
 //!
-//! Every network command uses the plain Kafka protocol and works against any Kafka broker. Data goes to stdout, messages go to stderr;
-//! errors state cause, place and remedy ([`exit`]).
+//! Every network command uses the plain Kafka protocol and works against any Kafka broker. Data goes to
+//! stdout, messages go to stderr; errors state cause, place and remedy ([`exit`]).
 //!
 //! Read first: [`args`], then [`exit`] and [`client`].
 #![cfg(unix)]
@@ -114,7 +115,8 @@ fn parse(mut arguments: Vec<OsString>) -> Result<Cli, clap::Error> {
     Cli::from_arg_matches_mut(&mut matches).map_err(|error| error.format(&mut command))
 }
 
-/// Options ignore a variable that is empty, or that Kubernetes sets for a Service: `KETCD_PORT=tcp://10.0.0.1:9092`.
+/// Options ignore a variable that is empty, or that Kubernetes sets for a Service:
+/// `KETCD_PORT=tcp://10.0.0.1:9092`.
 fn without_foreign_variables(command: clap::Command) -> clap::Command {
     let is_foreign = |name: &OsStr| {
         let value = std::env::var_os(name).map(|value| value.to_string_lossy().into_owned());

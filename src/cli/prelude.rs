@@ -21,8 +21,8 @@ pub struct CommonArgs {
     pub output: OutputArgs,
 }
 
-/// Declares the commands below another command: the options of each, and the function that runs it. A command with `[name]`
-/// also gets that parameter.
+/// Declares the commands below another command: the options of each, and the function that runs it. A command
+/// with `[name]` also gets that parameter.
 macro_rules! commands {
     ($(#[$about:meta])* $name:ident $(($parameter:ident: $type:ty))? {
         $($(#[$help:meta])* $command:ident($options:ty) => $run:path $([$argument:ident])?,)+
@@ -34,7 +34,8 @@ macro_rules! commands {
         }
 
         impl $name {
-            /// Runs the command. Its future is boxed, so that a poll does not pass the stack frame of all commands together.
+            /// Runs the command. Its future is boxed, so that a poll does not pass the stack frame of all
+            /// commands together.
             pub fn run(self $(, $parameter: $type)?) -> futures_util::future::LocalBoxFuture<'static, Outcome> {
                 match self {
                     $(Self::$command(options) => Box::pin($run(options $(, $argument)?)),)+

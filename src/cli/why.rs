@@ -19,16 +19,18 @@ Examples:
   ketcd why __consumer_offsets-17 --etcd http://etcd-0:2379 --cluster prod
   ketcd why orders-3 -o json | jq .why
 
-ISR/ELR: whether the replica is in sync (isr) or an eligible leader replica (elr, KIP-966). DATA: whether it still has the records \
-that it had when it was in sync: intact, unknown (its broker is offline), or maybe lost. -o json and -o plain print \"counts\" for intact, \
-\"refuted\" for maybe lost, and \"away\" for offline.
+ISR/ELR: whether the replica is in sync (isr) or an eligible leader replica (elr, KIP-966). DATA: whether it \
+still has the records that it had when it was in sync: intact, unknown (its broker is offline), or maybe \
+lost. -o json and -o plain print \"counts\" for intact, \"refuted\" for maybe lost, and \"away\" for offline.
 
-With -b, it also shows the last removal of records for each reason and broker, since the start of that broker.")]
+With -b, it also shows the last removal of records for each reason and broker, since the start of that \
+broker.")]
 pub struct WhyArgs {
     /// Partition, as TOPIC-NUMBER
     #[arg(value_name = "TOPIC-PARTITION")]
     partition: String,
-    /// Ask these brokers instead of etcd: HOST[:PORT], separated by commas [default: KETCD_BROKERS, unless an etcd is named]
+    /// Ask these brokers instead of etcd: HOST[:PORT], separated by commas [default: KETCD_BROKERS, unless an
+    /// etcd is named]
     #[arg(short = 'b', long, value_name = "HOST:PORT")]
     bootstrap: Option<String>,
     #[command(flatten)]

@@ -9,12 +9,15 @@ use tokio::time::Instant;
 
 use super::ClientError;
 
-/// Maximum size of the first response in bytes. A larger size means that the server does not use the Kafka protocol.
+/// Maximum size of the first response in bytes. A larger size means that the server does not use the Kafka
+/// protocol.
 const FIRST_RESPONSE_BYTES_MAX: usize = 128 << 20;
-/// Later responses have only the limit of the protocol: a follower must be able to fetch every batch that its leader has accepted.
+/// Later responses have only the limit of the protocol: a follower must be able to fetch every batch that its
+/// leader has accepted.
 const RESPONSE_BYTES_MAX: usize = i32::MAX as usize;
 
-/// Maximum number of bytes read beyond the current frame, so that one system call can read several small responses.
+/// Maximum number of bytes read beyond the current frame, so that one system call can read several small
+/// responses.
 const READ_AHEAD_BYTES: usize = 16 << 10;
 
 /// The stream that carries the frames: a socket, or the handlers of a broker in this process.

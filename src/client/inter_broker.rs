@@ -137,8 +137,8 @@ impl BrokerConn {
         self.exchange(apis::name(request.api_key), &frame, limit).await
     }
 
-    /// The largest offset that any group of this coordinator committed, by topic and partition. `None` while the coordinator loads its
-    /// groups.
+    /// The largest offset that any group of this coordinator committed, by topic and partition. `None` while
+    /// the coordinator loads its groups.
     pub async fn largest_committed(&mut self) -> Result<Option<BTreeMap<(String, i32), i64>>, ClientError> {
         const GROUPS_IN_REQUEST: usize = 100;
 

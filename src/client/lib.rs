@@ -1,11 +1,12 @@
 //! A Kafka client: a small asynchronous connection to any Kafka broker.
 //!
-//! One [`BrokerConn`] is one TCP connection with one request in flight ([`BrokerConn::call`]). For callers that manage correlation
-//! ids themselves it can be split into two halves that pipeline raw frames ([`BrokerConn::into_halves`]). The size of a
-//! frame is checked before it is read. Responses are decoded by the codec crate without the guard, because the user
-//! chose the broker.
+//! One [`BrokerConn`] is one TCP connection with one request in flight ([`BrokerConn::call`]). For callers
+//! that manage correlation ids themselves it can be split into two halves that pipeline raw frames
+//! ([`BrokerConn::into_halves`]). The size of a frame is checked before it is read. Responses are decoded by
+//! the codec crate without the guard, because the user chose the broker.
 //!
-//! The command line uses the codec's message structs only through this file: [`messages`], [`StrBytes`], [`Request`].
+//! The command line uses the codec's message structs only through this file: [`messages`], [`StrBytes`],
+//! [`Request`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
@@ -70,7 +71,8 @@ pub fn encode_frame<R: Request>(
     Ok(writer.finish_frame().pop().unwrap_or_default())
 }
 
-/// The response in a frame without its length, which the broker at `address` has sent for the request with the correlation id `expected`.
+/// The response in a frame without its length, which the broker at `address` has sent for the request with
+/// the correlation id `expected`.
 pub fn decode_frame<R: Request>(
     address: &Arc<str>,
     frame: &Bytes,
@@ -140,8 +142,9 @@ pub struct BrokerConn {
 }
 
 impl BrokerConn {
-    /// Connects to `address` (`host:port`; without a port 9092) and requests the supported versions. `timeout` applies
-    /// to the connection attempt, to the TLS handshake and to each later call. The lookup of the name has its own time.
+    /// Connects to `address` (`host:port`; without a port 9092) and requests the supported versions.
+    /// `timeout` applies to the connection attempt, to the TLS handshake and to each later call. The lookup
+    /// of the name has its own time.
     pub async fn connect(address: &str, client_id: &str, timeout: Duration) -> Result<Self, ClientError> {
         Self::connect_as(&ClientSecurity::default(), address, client_id, timeout).await
     }
@@ -158,7 +161,8 @@ impl BrokerConn {
         })
     }
 
-    /// As [`BrokerConn::connect_as`], for a caller that needs to know whether the port refuses: see [`net::probe`].
+    /// As [`BrokerConn::connect_as`], for a caller that needs to know whether the port refuses: see
+    /// [`net::probe`].
     pub fn probe<'a>(
         security: &'a ClientSecurity,
         address: &'a str,
@@ -178,7 +182,8 @@ impl BrokerConn {
         Ok(self)
     }
 
-    /// As [`BrokerConn::connect_as`], but without ApiVersions and without SASL: [`BrokerConn::call`] then fails, [`BrokerConn::call_at`] works.
+    /// As [`BrokerConn::connect_as`], but without ApiVersions and without SASL: [`BrokerConn::call`] then
+    /// fails, [`BrokerConn::call_at`] works.
     pub async fn connect_bare(
         security: &ClientSecurity,
         address: &str,
@@ -211,7 +216,8 @@ impl BrokerConn {
         })
     }
 
-    /// As [`BrokerConn::connect_bare`], over a connection that is already open. `address` names the broker in error messages.
+    /// As [`BrokerConn::connect_bare`], over a connection that is already open. `address` names the broker in
+    /// error messages.
     pub fn over(
         transport: Box<dyn Transport>,
         address: Arc<str>,
@@ -318,8 +324,8 @@ impl BrokerConn {
         decode_frame::<R>(&self.address, &response, version, correlation_id)
     }
 
-    /// Sends a whole frame (length included) and returns the response frame without its length. For tests with raw
-    /// bytes.
+    /// Sends a whole frame (length included) and returns the response frame without its length. For tests
+    /// with raw bytes.
     pub async fn call_bytes(&mut self, frame: &[u8]) -> Result<Bytes, ClientError> {
         self.exchange("a raw frame", frame, self.timeout).await
     }
@@ -333,8 +339,8 @@ impl BrokerConn {
         self.writer.send(&frame).await
     }
 
-    /// Waits until the connection ends and returns the reason: [`ClientError::Closed`] if the other side closed or reset
-    /// it. Discards received data. Cancel-safe.
+    /// Waits until the connection ends and returns the reason: [`ClientError::Closed`] if the other side
+    /// closed or reset it. Discards received data. Cancel-safe.
     pub async fn closed(&mut self) -> ClientError {
         self.reader.closed().await
     }
@@ -361,7 +367,8 @@ impl BrokerConn {
         })
     }
 
-    /// Fails if the connection was made to a cached address, and DNS has since returned other addresses for the name.
+    /// Fails if the connection was made to a cached address, and DNS has since returned other addresses for
+    /// the name.
     pub(crate) fn check_remote(&mut self) -> Result<(), ClientError> {
         let Some(unconfirmed) = &mut self.unconfirmed else { return Ok(()) };
         let moved = |source| ClientError::Io { address: Arc::clone(&self.address), source };
@@ -376,8 +383,8 @@ impl BrokerConn {
         self.last_correlation_id
     }
 
-    /// Requests the supported versions. KIP-511: the request uses the highest version; a broker that does not support
-    /// it answers in version 0 with its version table.
+    /// Requests the supported versions. KIP-511: the request uses the highest version; a broker that does not
+    /// support it answers in version 0 with its version table.
     pub async fn negotiate(&mut self) -> Result<(), ClientError> {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(StrBytes::from_static_str("ketcd"))
@@ -386,8 +393,8 @@ impl BrokerConn {
         let version = ApiVersionsRequest::VERSIONS.max.min(3);
         let frame = encode_frame(&request, version, correlation_id, &self.client_id)?;
         let reply = self.exchange(apis::name(ApiVersionsRequest::KEY), &frame, self.timeout).await?;
-        // The error code follows the correlation id in every version (the header of this response is always version
-        // 0).
+        // The error code follows the correlation id in every version (the header of this response is always
+        // version 0).
         let error_code = reply.get(4..6).map(|mut code| code.get_i16());
         let answered = if error_code == Some(UNSUPPORTED_VERSION) { 0 } else { version };
         let response: ApiVersionsResponse =

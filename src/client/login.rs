@@ -27,7 +27,8 @@ pub(super) struct Reauthentication {
 }
 
 impl Reauthentication {
-    /// `None` if the session does not expire. Half of the session is left for a request that is delayed on its way.
+    /// `None` if the session does not expire. Half of the session is left for a request that is delayed on
+    /// its way.
     fn of_session(
         credentials: &Credentials,
         bearer: &Arc<BearerSettings>,
@@ -57,7 +58,8 @@ impl BrokerConn {
         self.next_login.as_ref().map(|next| next.due.saturating_duration_since(tokio::time::Instant::now()))
     }
 
-    /// No request may be in flight. A broker allows re-authentication after the session has expired, so an idle connection can wait.
+    /// No request may be in flight. A broker allows re-authentication after the session has expired, so an
+    /// idle connection can wait.
     pub(super) async fn reauthenticate_if_due(&mut self) -> Result<(), ClientError> {
         match self.next_login.take_if(|next| next.due <= tokio::time::Instant::now()) {
             // The future is boxed, so that authentication does not enlarge the future of every call.
@@ -97,7 +99,8 @@ impl BrokerConn {
         Ok(current)
     }
 
-    /// Whether the broker accepts the credentials, on a connection that is not authenticated. `None` if the mechanism is not enabled.
+    /// Whether the broker accepts the credentials, on a connection that is not authenticated. `None` if the
+    /// mechanism is not enabled.
     pub async fn accepts(&mut self, credentials: &Credentials) -> Result<Option<bool>, ClientError> {
         match self.choose(credentials.mechanism).await {
             Err(ClientError::Login { .. }) => return Ok(None),

@@ -1,7 +1,9 @@
-//! A follower's connection to a leader: pipelined Fetch requests, with responses in the order of the requests.
+//! A follower's connection to a leader: pipelined Fetch requests, with responses in the order of the
+//! requests.
 //!
-//! A request may be sent before the response to an earlier one has arrived. Re-authentication needs a connection without requests in
-//! flight, so no request waits at the leader beyond the time at which one is due.
+//! A request may be sent before the response to an earlier one has arrived. Re-authentication needs a
+//! connection without requests in flight, so no request waits at the leader beyond the time at which one is
+//! due.
 
 use std::collections::VecDeque;
 use std::time::Duration;
@@ -16,8 +18,8 @@ use tokio::time::Instant;
 use super::error::ClientError;
 use super::{BrokerConn, Responder, messages};
 
-/// First version with the broker epoch of the follower (KIP-903). Without it a fetch must not advance the high
-/// watermark or the ISR.
+/// First version with the broker epoch of the follower (KIP-903). Without it a fetch must not advance the
+/// high watermark or the ISR.
 const VERSION_MIN: i16 = 15;
 
 /// A connection on which only Fetch is sent.
@@ -26,15 +28,16 @@ pub struct ReplicaConnection {
     peer: BrokerConn,
     version: i16,
     last_correlation_id: i32,
-    /// Correlation ids of the requests in flight. The caller bounds their number, because it waits for responses.
+    /// Correlation ids of the requests in flight. The caller bounds their number, because it waits for
+    /// responses.
     under_way: VecDeque<i32>,
     /// The responses to the oldest of these requests, if they had to be read before a re-authentication.
     arrived: VecDeque<Bytes>,
 }
 
 impl ReplicaConnection {
-    /// Connects to `address` (`host:port`) and selects the newest version of Fetch that both sides support. `timeout`
-    /// applies to both steps.
+    /// Connects to `address` (`host:port`) and selects the newest version of Fetch that both sides support.
+    /// `timeout` applies to both steps.
     ///
     /// Errors: [`ClientError`]; [`ClientError::NotServed`] if the leader supports no version from 15 on.
     pub async fn connect(
@@ -88,7 +91,8 @@ impl ReplicaConnection {
         self.peer.reauthenticate_if_due().await
     }
 
-    /// `request` with its wait shortened to the next re-authentication; `None` if its own wait ends before that.
+    /// `request` with its wait shortened to the next re-authentication; `None` if its own wait ends before
+    /// that.
     fn waiting_until_next_login(&self, request: &FetchRequest) -> Option<FetchRequest> {
         let left_ms = i32::try_from(self.peer.until_next_login()?.as_millis() + 1).ok()?;
         (left_ms < request.max_wait_ms).then(|| FetchRequest { max_wait_ms: left_ms, ..request.clone() })

@@ -1,6 +1,8 @@
-//! Changes of dynamic configuration, checked before they are written (IncrementalAlterConfigs, AlterConfigs, CreateTopics).
+//! Changes of dynamic configuration, checked before they are written (IncrementalAlterConfigs, AlterConfigs,
+//! CreateTopics).
 //!
-//! Values come from clients: they are parsed as in Kafka, without human-readable units and without placeholders (rule X18).
+//! Values come from clients: they are parsed as in Kafka, without human-readable units and without
+//! placeholders (rule X18).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -100,7 +102,8 @@ impl AlterError {
             return Self::Request(format!("{READ_ONLY}[{name}]"));
         }
         Self::Config(format!(
-            "configuration {name} cannot be changed at run time: set it in the broker's file and restart{hint}"
+            "configuration {name} cannot be changed at run time: set it in the broker's file and \
+             restart{hint}"
         ))
     }
 
@@ -142,8 +145,8 @@ impl<'a> Diff<'a> {
     }
 }
 
-/// The configuration of `owner` after `changes` to `current`. Rules across keys apply only to keys that change: values that were stored
-/// before may break them, for example after the broker's file changed.
+/// The configuration of `owner` after `changes` to `current`. Rules across keys apply only to keys that
+/// change: values that were stored before may break them, for example after the broker's file changed.
 pub fn validate_change(
     config: &Config,
     dynamic: &Dynamic<'_>,
@@ -215,7 +218,8 @@ fn check_broker(changes: &[Change], diff: Diff<'_>) -> Result<(), AlterError> {
     Ok(())
 }
 
-/// Refuses limits that lock out all clients: they are stored in etcd, and only a client could take them back. `dynamic` includes the changes.
+/// Refuses limits that lock out all clients: they are stored in etcd, and only a client could take them back.
+/// `dynamic` includes the changes.
 fn check_connection_limits(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result<(), AlterError> {
     const PER_IP: &str = "max.connections.per.ip";
     const OVERRIDES: &str = "max.connections.per.ip.overrides";
@@ -284,7 +288,8 @@ fn apply(
     Ok(after)
 }
 
-/// The error for a key that `owner` does not have. Keys of single listeners exist, but only in the broker's file.
+/// The error for a key that `owner` does not have. Keys of single listeners exist, but only in the broker's
+/// file.
 fn unknown(owner: Owner, name: &str) -> AlterError {
     let (_, kind) = owner.keys();
     let is_broker = kind == "broker";
@@ -297,7 +302,8 @@ fn unknown(owner: Owner, name: &str) -> AlterError {
     AlterError::Config(owner.unknown_key_message() + name)
 }
 
-/// What a person should know beside the message of an error. That is Kafka's own, because programs search for it.
+/// What a person should know beside the message of an error. That is Kafka's own, because programs search for
+/// it.
 pub fn advice(message: &str) -> Option<String> {
     if message.starts_with(READ_ONLY) {
         return Some("it cannot be changed at run time: set it in the broker's file and restart".to_owned());
@@ -425,8 +431,8 @@ fn check_tiering(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Resu
     let rule = match (before, after) {
         (_, false) if topic.remote_delete_on_disable => return Ok(()),
         (_, false) => {
-            "deletes the records in the bucket, so it needs remote.log.delete.on.disable=true; to keep them and copy no more, \
-             set remote.log.copy.disable=true instead"
+            "deletes the records in the bucket, so it needs remote.log.delete.on.disable=true; to keep them \
+             and copy no more, set remote.log.copy.disable=true instead"
         }
         (false, true) if config.broker().store.url.is_none() => "needs remote.storage.url on all brokers",
         _ if topic.cleanup_compact && (!before || diff.changes("cleanup.policy")) => {

@@ -1,4 +1,5 @@
-//! Builds the typed configuration of a broker: sets the fields that depend on several keys, or on the machine.
+//! Builds the typed configuration of a broker: sets the fields that depend on several keys, or on the
+//! machine.
 
 use std::collections::BTreeMap;
 use std::net::SocketAddr;
@@ -86,13 +87,15 @@ impl BrokerConfig {
     }
 }
 
-/// Fetching takes about a third of a broker's CPU time. The limit keeps a large cluster from having hundreds of connections per broker.
+/// Fetching takes about a third of a broker's CPU time. The limit keeps a large cluster from having hundreds
+/// of connections per broker.
 fn default_fetchers(data_threads: usize) -> usize {
     const MOST: usize = 8;
     (data_threads / 2).clamp(1, MOST)
 }
 
-/// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only one of its response.
+/// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only
+/// one of its response.
 fn fetch_response_max_bytes(keys: &ReplicationConfig, memory_limit_bytes: usize) -> i32 {
     let most = MemoryPool::ReplicaFetches.of(memory_limit_bytes) / keys.fetchers.max(1);
     keys.fetch_response_max_bytes.min(i32::try_from(most).unwrap_or(i32::MAX))
@@ -109,7 +112,8 @@ fn check_per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) {
     }
 }
 
-/// A client that can write to etcd controls the cluster: the connection to etcd must not be weaker than those of clients (rule X15).
+/// A client that can write to etcd controls the cluster: the connection to etcd must not be weaker than those
+/// of clients (rule X15).
 fn check_etcd(config: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     if is_plain(&config.etcd.endpoints) && config.is_secured() && !settings.boolean("etcd.insecure") {
         problems.push(
@@ -121,7 +125,8 @@ fn check_etcd(config: &BrokerConfig, settings: &Settings, problems: &mut Vec<Pro
     }
 }
 
-/// Warns of listeners that a pod advertises outside of Kubernetes without TLS, or without requiring authentication.
+/// Warns of listeners that a pod advertises outside of Kubernetes without TLS, or without requiring
+/// authentication.
 fn check_outside_listeners(
     config: &BrokerConfig,
     pod: Pod<'_>,

@@ -31,8 +31,8 @@ fn node(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     // `{zone}` is empty on a node without a zone.
     if keys.rack.is_none() && settings.is_set_by_user("broker.rack") {
         let what = "is empty: replicas are placed without regard to zones";
-        let help = "label the nodes with topology.kubernetes.io/zone; Kubernetes copies that to pods from 1.35 on, and \
-                    docs/kubernetes.md#nodes-and-zones has a way for earlier versions";
+        let help = "label the nodes with topology.kubernetes.io/zone; Kubernetes copies that to pods from \
+            1.35 on, and docs/kubernetes.md#nodes-and-zones has a way for earlier versions";
         problems.push(settings.warning("broker.rack", what).help(help));
     }
     // Kafka's tools accept any text. Refuse only what does not fit into meta.properties or on one line.
@@ -76,7 +76,8 @@ fn replication(settings: &Settings, problems: &mut Vec<Problem>) {
 pub(super) const WITH_RULES: [&str; 4] =
     ["log.retention.ms", "log.retention.minutes", "log.retention.hours", "log.roll.ms"];
 
-/// Checks a value of one of [`WITH_RULES`]. An invalid one would delete all records. Below 1, `log.roll.ms` means no limit.
+/// Checks a value of one of [`WITH_RULES`]. An invalid one would delete all records. Below 1, `log.roll.ms`
+/// means no limit.
 pub(super) fn broken_rule(name: &str, value: i64) -> Option<&'static str> {
     match name {
         "log.roll.ms" => (value < 1).then_some("must be at least 1"),

@@ -1,6 +1,8 @@
 //! Compares the settings of two clusters before records move from the old cluster to the new one.
 //!
-//! For example, Kafka has `log.retention.hours=2160`, and ketcd has its default of seven days. ketcd would then delete most records soon after the move, so [`regressions`] reports this and names the setting that prevents it.
+//! For example, Kafka has `log.retention.hours=2160`, and ketcd has its default of seven days. ketcd would
+//! then delete most records soon after the move, so [`regressions`] reports this and names the setting that
+//! prevents it.
 
 use std::collections::BTreeSet;
 use std::net::IpAddr;
@@ -30,7 +32,8 @@ pub struct Regression {
     pub repair: String,
 }
 
-/// Whether a retention limit or a cleanup policy keeps fewer records with the value `new` than with `old`. A negative limit means unlimited.
+/// Whether a retention limit or a cleanup policy keeps fewer records with the value `new` than with `old`. A
+/// negative limit means unlimited.
 pub fn keeps_less(old: &str, new: &str) -> bool {
     let limit = |text: &str| text.trim().parse().map(|limit: i64| if limit < 0 { i64::MAX } else { limit });
     match (limit(old), limit(new)) {
@@ -39,12 +42,14 @@ pub fn keeps_less(old: &str, new: &str) -> bool {
     }
 }
 
-/// Returns the broker setting that gives a topic setting its default, in the same unit: `log.retention.ms` for `retention.ms`.
+/// Returns the broker setting that gives a topic setting its default, in the same unit: `log.retention.ms`
+/// for `retention.ms`.
 pub fn key_for_all_topics(name: &str) -> &str {
     TOPIC_KEYS.get(name).and_then(|key| key.synonyms.first()).map_or(name, |synonym| synonym.name)
 }
 
-/// Whether a problem in the settings hides a value that [`regressions`] needs. Other problems must not stop the comparison, because a file from a Kafka broker may name variables that only its own machine has.
+/// Whether a problem in the settings hides a value that [`regressions`] needs. Other problems must not stop
+/// the comparison, because a file from a Kafka broker may name variables that only its own machine has.
 pub fn prevents_comparison(problem: &Problem) -> bool {
     // A problem without a key concerns a whole file, line or listener, so it may hide any value.
     problem.severity == Severity::Error && problem.key.as_deref().is_none_or(is_compared)
@@ -59,7 +64,8 @@ fn is_compared(name: &str) -> bool {
         || name.ends_with("ssl.client.auth")
 }
 
-/// Lists what brokers with the settings `new` would delete sooner, or would no longer enforce, than brokers with the settings `old`. The `dynamic` values move with the cluster, so they apply to both.
+/// Lists what brokers with the settings `new` would delete sooner, or would no longer enforce, than brokers
+/// with the settings `old`. The `dynamic` values move with the cluster, so they apply to both.
 pub fn regressions(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec<Regression> {
     [of_retention(old, new, dynamic), Vec::from_iter(of_acls(old, new)), of_logins(old, new)].concat()
 }
@@ -136,7 +142,8 @@ pub struct Changed {
     pub new: String,
 }
 
-/// Lists the changed settings that clients may notice. It leaves out secrets, and settings that differ from broker to broker, such as `node.id`.
+/// Lists the changed settings that clients may notice. It leaves out secrets, and settings that differ from
+/// broker to broker, such as `node.id`.
 pub fn changes(old: &Settings, new: &Settings) -> Vec<Changed> {
     let names: BTreeSet<&str> = old.set_keys().chain(new.set_keys()).collect();
     let keys = names.into_iter().filter_map(|name| BROKER_KEYS.get(name)).filter(|key| {
@@ -224,7 +231,8 @@ mod tests {
             ("listeners=SASL_SSL://${HOST}:${PORT}", true),
             ("listeners=SSL://:9093 ssl.client.auth=required", true),
             (
-                "listeners=A-1://:1 listener.security.protocol.map=A-1:SSL listener.name.a-1.ssl.client.auth=required",
+                "listeners=A-1://:1 listener.security.protocol.map=A-1:SSL \
+                 listener.name.a-1.ssl.client.auth=required",
                 true,
             ),
             ("listeners=SASL_SSL://:9093,SSL://:9091 inter.broker.listener.name=SSL", true),

@@ -10,7 +10,8 @@ use super::key::{Key, Kind, Update};
 use super::load::Config;
 use super::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
 
-/// Kafka lists these keys only while they are set. Tools that remove a throttle wait until it has left the list.
+/// Kafka lists these keys only while they are set. Tools that remove a throttle wait until it has left the
+/// list.
 const THROTTLES: [&str; 3] = [
     "leader.replication.throttled.rate",
     "follower.replication.throttled.rate",
@@ -79,7 +80,8 @@ pub struct ConfigRow {
 }
 
 impl Config {
-    /// The rows of a topic whose keys are wanted: tools ask for one key of all topics. Cost of all rows: as [`Config::topic_config`].
+    /// The rows of a topic whose keys are wanted: tools ask for one key of all topics. Cost of all rows: as
+    /// [`Config::topic_config`].
     pub fn describe_topic(
         &self,
         overrides: &BTreeMap<String, String>,
@@ -134,7 +136,8 @@ impl Config {
         let finest = key.synonyms.first().map(|synonym| synonym.name);
         synonyms.retain(|synonym| synonym.source != ConfigSource::Default || Some(synonym.name) == finest);
 
-        // The default of a coarser synonym does not apply if a finer synonym is set. Source and value follow topic_config.
+        // The default of a coarser synonym does not apply if a finer synonym is set. Source and value follow
+        // topic_config.
         let source = synonyms.iter().map(|it| it.source).find(|source| *source != ConfigSource::Default);
         let value = set.cloned().or_else(|| Some(self.settings().topic_default(key, dynamic)?.to_text()));
         row(key, value, source.unwrap_or(ConfigSource::Default), synonyms)
@@ -195,7 +198,8 @@ impl Config {
             let copied = set.clone().or_else(|| default.clone());
             synonyms.extend(copied.map(|text| synonym(text, ConfigSource::AllBrokers)));
         }
-        // Values that a mode sets are reported as static, so that clients do not take them for Kafka's defaults.
+        // Values that a mode sets are reported as static, so that clients do not take them for Kafka's
+        // defaults.
         synonyms.extend(set.map(|text| synonym(text, ConfigSource::Start)));
         synonyms.extend(default.map(|text| synonym(text, ConfigSource::Default)));
         synonyms

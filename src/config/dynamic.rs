@@ -41,8 +41,8 @@ pub struct Dynamic<'a> {
 }
 
 impl Dynamic<'_> {
-    /// The dynamic value of a broker key: this broker's, else that of all brokers. Invalid values are ignored, unless records could then be
-    /// deleted.
+    /// The dynamic value of a broker key: this broker's, else that of all brokers. Invalid values are
+    /// ignored, unless records could then be deleted.
     pub(super) fn get(&self, key: &Key) -> Option<Value> {
         let of = |values: Option<&BTreeMap<String, String>>| {
             parse(key, values?.get(key.name)?, &KEEP_ALL_RECORDS_BY_DEFAULT)
@@ -73,8 +73,8 @@ impl Settings {
 }
 
 impl Config {
-    /// Returns a topic's configuration. `overrides` are the topic's own keys; unknown keys and invalid values are ignored, as in
-    /// [`Dynamic`].
+    /// Returns a topic's configuration. `overrides` are the topic's own keys; unknown keys and invalid values
+    /// are ignored, as in [`Dynamic`].
     ///
     /// # Cost
     /// A few microseconds and some allocations: once per change of a configuration, not per request.

@@ -5,7 +5,8 @@ use std::fmt;
 use ketcd_base::types::enumeration;
 
 enumeration! {
-    /// The type of a value, as Kafka's `ConfigDef.Type`. The numbers are those of `DescribeConfigsResponse.ConfigType`.
+    /// The type of a value, as Kafka's `ConfigDef.Type`. The numbers are those of
+    /// `DescribeConfigsResponse.ConfigType`.
     pub enum Kind {
         /// `true` or `false`.
         Boolean = 1 => "boolean",
@@ -108,7 +109,8 @@ enumeration! {
 }
 
 impl Unit {
-    /// Returns the unit at the end of a key's name, as Kafka names its keys (`log.retention.ms`, `fetch.max.bytes`).
+    /// Returns the unit at the end of a key's name, as Kafka names its keys (`log.retention.ms`,
+    /// `fetch.max.bytes`).
     pub(super) fn of(name: &str) -> Self {
         match name.rsplit('.').next() {
             Some("ms") => Self::Millis,
@@ -165,7 +167,8 @@ pub enum Support {
     Effective,
     /// The key is accepted without effect. The reason is logged once at start.
     NoEffect(&'static str),
-    /// A value other than the default is an error, because ignoring it would be dangerous. The text states what to do instead.
+    /// A value other than the default is an error, because ignoring it would be dangerous. The text states
+    /// what to do instead.
     Refused(&'static str),
 }
 
@@ -196,7 +199,8 @@ pub struct Key {
     pub heading: &'static str,
     /// Description for users.
     pub doc: &'static str,
-    /// For a key of topics or groups: the broker keys that set its value if the topic or group does not, finest first.
+    /// For a key of topics or groups: the broker keys that set its value if the topic or group does not,
+    /// finest first.
     pub synonyms: Vec<Synonym>,
     /// Related keys.
     pub see: Vec<&'static str>,

@@ -1,11 +1,14 @@
 //! Configuration: every key is declared once, and every value has an origin.
 //!
-//! - [`registry`]: all keys with type, default, checks and description, and the structs with their values ([`BrokerConfig`],
-//!   [`TopicConfig`], ...).
-//! - [`load()`] reads and merges all sources: `server.properties` or `ketcd.toml`, environment, flags. It reports all errors together.
-//! - [`Dynamic`] values in etcd override them while the broker runs. [`alter`] checks changes, [`describe`] lists values.
+//! - [`registry`]: all keys with type, default, checks and description, and the structs with their values
+//!   ([`BrokerConfig`], [`TopicConfig`], ...).
+//! - [`load()`] reads and merges all sources: `server.properties` or `ketcd.toml`, environment, flags. It
+//!   reports all errors together.
+//! - [`Dynamic`] values in etcd override them while the broker runs. [`alter`] checks changes, [`describe`]
+//!   lists values.
 //!
-//! This module never opens a socket and never writes. It reads files through [`ReadText`], which the caller provides.
+//! This module never opens a socket and never writes. It reads files through [`ReadText`], which the caller
+//! provides.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -33,7 +33,8 @@ pub struct Listeners {
     pub inter_broker: Option<(String, SecurityProtocol)>,
 }
 
-/// The listeners for clients and brokers, also of settings with which no broker would start here. A port that is not known is 0.
+/// The listeners for clients and brokers, also of settings with which no broker would start here. A port that
+/// is not known is 0.
 pub(super) fn bound(settings: &Settings) -> Vec<ListenerConfig> {
     let is_derived = settings.is_set_by_user("advertised.listeners") && !settings.is_set_by_user("listeners");
     let controllers = settings.list("controller.listener.names");
@@ -83,7 +84,10 @@ pub fn build(settings: &Settings, host_name: &str, problems: &mut Vec<Problem>) 
         problems.push(
             Problem::error("listeners names no listener for clients")
                 .at(&origin)
-                .detail("listeners named in controller.listener.names are not opened: ketcd keeps its metadata in etcd")
+                .detail(
+                    "listeners named in controller.listener.names are not opened: ketcd keeps its metadata \
+                     in etcd",
+                )
                 .help("add one, e.g. listeners=PLAINTEXT://:9092"),
         );
     }
@@ -160,8 +164,8 @@ pub fn parse_address(text: &str) -> Result<(&str, u16), String> {
     Ok((host, port))
 }
 
-/// Returns a host without the brackets of an IPv6 address. Accepts names as they occur in DNS and among containers, which may have
-/// underscores, and nothing or `*` for all addresses.
+/// Returns a host without the brackets of an IPv6 address. Accepts names as they occur in DNS and among
+/// containers, which may have underscores, and nothing or `*` for all addresses.
 fn parse_host(text: &str) -> Result<&str, String> {
     let is_address = |host: &str| host.split('%').next().is_some_and(|host| host.parse::<Ipv6Addr>().is_ok());
     let bracketed = text.strip_prefix('[').map(|rest| rest.strip_suffix(']').ok_or("a [ has no ]"));
@@ -206,7 +210,8 @@ fn duplicates(bound: &[Endpoint], origin: &Origin, problems: &mut Vec<Problem>) 
                 problems.push(Problem::error(headline).at(origin).help(help));
             };
             if one.name == other.name {
-                let help = "give each listener a name of its own, and its protocol in listener.security.protocol.map";
+                let help = "give each listener a name of its own, and its protocol in \
+                     listener.security.protocol.map";
                 twice(format!("names {}", one.name), help);
             }
             let shares_address = one.host == other.host || every(one) || every(other);
@@ -245,7 +250,8 @@ fn protocols(
     map
 }
 
-/// The protocol that `listener.security.protocol.map` gives a listener, or else the one that it is named after.
+/// The protocol that `listener.security.protocol.map` gives a listener, or else the one that it is named
+/// after.
 pub fn protocol_of_listener(settings: &Settings, name: &str) -> Option<SecurityProtocol> {
     let name = name.trim().to_ascii_uppercase();
     let entries = entries_of_protocol_map(settings);
@@ -334,8 +340,9 @@ fn derive_advertised(
     advertised
 }
 
-/// The listener that brokers use among each other: `inter.broker.listener.name`, or the first one with the protocol
-/// `security.inter.broker.protocol`. `None` if neither is set and there is a listener called PLAINTEXT.
+/// The listener that brokers use among each other: `inter.broker.listener.name`, or the first one with the
+/// protocol `security.inter.broker.protocol`. `None` if neither is set and there is a listener called
+/// PLAINTEXT.
 fn inter_broker(
     settings: &Settings,
     advertised: &[Endpoint],

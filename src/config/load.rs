@@ -22,7 +22,8 @@ use super::{broker, listeners, value};
 pub struct LoadOptions {
     /// Selects the defaults with the lowest precedence.
     pub mode: Mode,
-    /// The configuration file: TOML if it ends in `.toml`, variables if it has only such, else Kafka's properties.
+    /// The configuration file: TOML if it ends in `.toml`, variables if it has only such, else Kafka's
+    /// properties.
     pub file: Option<PathBuf>,
     /// The environment, as `std::env::vars()` gives it.
     pub env: BTreeMap<String, String>,
@@ -45,7 +46,8 @@ impl fmt::Debug for LoadOptions {
 }
 
 impl LoadOptions {
-    /// The options of this process: its environment, no file, no flags. A value that is not UTF-8 is Latin-1, as in files.
+    /// The options of this process: its environment, no file, no flags. A value that is not UTF-8 is Latin-1,
+    /// as in files.
     pub fn from_process(mode: Mode, read: ReadText) -> Self {
         let latin_1 = |value: OsString| value.as_encoded_bytes().iter().copied().map(char::from).collect();
         let env = std::env::vars_os()
@@ -69,7 +71,8 @@ pub struct Config {
     advertised_files: Option<Entry>,
 }
 
-/// Reads all sources, lowest precedence first: defaults, the mode's bundle, the file, `KAFKA_*`, `KETCD_*`, flags, `--set`.
+/// Reads all sources, lowest precedence first: defaults, the mode's bundle, the file, `KAFKA_*`, `KETCD_*`,
+/// flags, `--set`.
 pub fn load(options: &LoadOptions) -> Result<Config, ConfigErrors> {
     let Merger { settings, mut problems, advertised_files, without_effect, .. } = merge(options);
     let broker = broker::build(&options.env, &options.read, &settings, &mut problems);
@@ -87,7 +90,8 @@ pub fn load(options: &LoadOptions) -> Result<Config, ConfigErrors> {
     })
 }
 
-/// Returns every value with its origin, and the problems of single values. Leaves out the checks across keys that a start needs.
+/// Returns every value with its origin, and the problems of single values. Leaves out the checks across keys
+/// that a start needs.
 pub fn inspect(options: &LoadOptions) -> (Settings, Vec<Problem>) {
     let merger = merge(options);
     (merger.settings, merger.problems)
@@ -205,7 +209,8 @@ impl Config {
         load(&self.options)
     }
 
-    /// Returns `etcd.password` as its source has it now, for example a file that was replaced since the start. Reads files.
+    /// Returns `etcd.password` as its source has it now, for example a file that was replaced since the
+    /// start. Reads files.
     pub fn etcd_password_now(&self) -> Option<String> {
         inspect(&self.options).0.text("etcd.password")
     }
@@ -215,7 +220,8 @@ impl Config {
         self.advertised_files.is_some()
     }
 
-    /// Returns the advertised listeners with the current contents of the files in `advertised.listeners`. Reads files.
+    /// Returns the advertised listeners with the current contents of the files in `advertised.listeners`.
+    /// Reads files.
     pub fn advertised_now(&self) -> Result<Vec<AdvertisedListener>, ConfigErrors> {
         let Some(entry) = &self.advertised_files else {
             return Ok(self.broker().advertised_listeners.clone());

@@ -52,7 +52,8 @@ impl fmt::Display for ListenerKey {
     }
 }
 
-/// A listener's name in lower case, with dots for `_` and `-`: environment variables do not always distinguish them.
+/// A listener's name in lower case, with dots for `_` and `-`: environment variables do not always
+/// distinguish them.
 pub(super) fn listener_id(name: &str) -> String {
     name.to_ascii_lowercase().replace(['_', '-'], ".")
 }
@@ -109,7 +110,8 @@ impl Settings {
         self.by_key.get(name).into_iter().flat_map(|layers| layers.iter().rev())
     }
 
-    /// Effective value of `name`: the one that was set last, else the default; `None` for a key without either.
+    /// Effective value of `name`: the one that was set last, else the default; `None` for a key without
+    /// either.
     pub fn get(&self, name: &str) -> Option<Setting> {
         self.layers(name).next().cloned().or_else(|| {
             let value = BROKER_KEYS.get(name)?.default_value()?;
@@ -233,8 +235,8 @@ impl<'a> Merger<'a> {
         }
     }
 
-    /// Adds a layer of entries above the existing ones. An unknown key is an error if `strict`; otherwise it is a warning, because Kafka
-    /// ignores it.
+    /// Adds a layer of entries above the existing ones. An unknown key is an error if `strict`; otherwise it
+    /// is a warning, because Kafka ignores it.
     pub fn add(&mut self, mut entries: Vec<Entry>, strict: bool) {
         entries.retain(|entry| !self.providers.add(&entry.name, &entry.value));
         for entry in entries {
@@ -313,7 +315,8 @@ const IGNORED_PREFIXES: &[(&str, &str)] = &[
     ("KAFKA_", "it configures the JVM or a script of Kafka's images"),
 ];
 
-/// The general key behind a security key of one listener: `ssl.client.auth` for `listener.name.out.ssl.client.auth`.
+/// The general key behind a security key of one listener: `ssl.client.auth` for
+/// `listener.name.out.ssl.client.auth`.
 pub(super) fn key_of_listener(name: &str) -> Option<&'static Key> {
     BROKER_KEYS.get(ListenerKey::parse(name)?.name)
 }

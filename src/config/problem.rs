@@ -27,7 +27,8 @@ pub struct Problem {
     pub details: Vec<String>,
     /// What to do.
     pub help: Vec<String>,
-    /// The setting that the headline begins with. `None` if the problem concerns a whole file, line or listener.
+    /// The setting that the headline begins with. `None` if the problem concerns a whole file, line or
+    /// listener.
     pub(super) key: Option<String>,
     /// Whether neither Kafka nor ketcd has a setting called `key`.
     pub(super) is_unknown: bool,
@@ -110,7 +111,8 @@ impl fmt::Display for Problem {
     }
 }
 
-/// All problems of a configuration: at least one error, and the warnings found before it. The caller exits with 78 (EX_CONFIG).
+/// All problems of a configuration: at least one error, and the warnings found before it. The caller exits
+/// with 78 (EX_CONFIG).
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub struct ConfigErrors {
     /// In the order of the sources; errors and warnings mixed.

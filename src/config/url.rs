@@ -14,7 +14,8 @@ pub struct Url<'a> {
 }
 
 impl<'a> Url<'a> {
-    /// An error is the end of a sentence that starts with "it". It never has a part of `text`, which may contain a secret.
+    /// An error is the end of a sentence that starts with "it". It never has a part of `text`, which may
+    /// contain a secret.
     pub fn parse(text: &'a str) -> Result<Self, &'static str> {
         let (scheme, rest) = text.split_once("://").ok_or("is not a URL, such as s3://bucket/prefix")?;
         if rest.contains(['?', '#']) || (rest.contains('@') && scheme != "file") {

@@ -155,15 +155,16 @@ fn double_text(value: f64) -> String {
     }
 }
 
-/// Reads `text` as a value of `key` exactly as Kafka does, and checks it. An error is the end of a sentence that starts with "it".
+/// Reads `text` as a value of `key` exactly as Kafka does, and checks it. An error is the end of a sentence
+/// that starts with "it".
 pub fn parse(key: &Key, text: &str) -> Result<Value, String> {
     let value = parse_type(key.kind, text)?;
     check(key, &value)?;
     Ok(value)
 }
 
-/// As [`parse`], but also understands times (`7d`, `1h 30m`) and sizes (`1GiB`, `64 MB`) where the key has a unit, and leaves out empty
-/// entries of a list, for example after a comma at its end.
+/// As [`parse`], but also understands times (`7d`, `1h 30m`) and sizes (`1GiB`, `64 MB`) where the key has a
+/// unit, and leaves out empty entries of a list, for example after a comma at its end.
 pub fn parse_human(key: &Key, text: &str) -> Result<Value, String> {
     if key.kind == Kind::List {
         let entries: Vec<&str> = text.split(',').filter(|entry| !entry.trim().is_empty()).collect();
@@ -196,7 +197,8 @@ fn in_units(key: &Key, text: &str) -> Result<Option<i64>, String> {
     Ok(None)
 }
 
-/// Whether the text of a boolean setting means true. Apache Kafka keeps that text as the client has spelled it.
+/// Whether the text of a boolean setting means true. Apache Kafka keeps that text as the client has spelled
+/// it.
 pub fn is_true(text: impl AsRef<str>) -> bool {
     text.as_ref().trim().eq_ignore_ascii_case("true")
 }

@@ -1,10 +1,12 @@
 //! Completes the deletion of topics. Pure.
 //!
-//! A deleted topic keeps its key until every broker that may have logs of it has deleted them and removed itself from `remaining`. A
-//! broker that is not running does so after its next start. That holds also if the controller has replaced and unregistered it: if it returns, only
-//! this key shows it that the topic was deleted, and not lost in a restore.
+//! A deleted topic keeps its key until every broker that may have logs of it has deleted them and removed
+//! itself from `remaining`. A broker that is not running does so after its next start. That holds also if the
+//! controller has replaced and unregistered it: if it returns, only this key shows it that the topic was
+//! deleted, and not lost in a restore.
 //!
-//! No deletion waits for a broker that an operator has removed. If that broker returns with logs of deleted topics, they are strays.
+//! No deletion waits for a broker that an operator has removed. If that broker returns with logs of deleted
+//! topics, they are strays.
 
 use std::collections::BTreeSet;
 
@@ -14,7 +16,8 @@ use ketcd_metadata::DeletionStep;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_metadata::keys::TopicValue;
 
-/// Broker configuration key: an operator has removed the broker from the cluster. It has no effect while the broker is known.
+/// Broker configuration key: an operator has removed the broker from the cluster. It has no effect while the
+/// broker is known.
 pub const REMOVED: &str = "ketcd.removed";
 
 /// Whether the configuration of a broker has [`REMOVED`].
@@ -45,9 +48,11 @@ pub fn waits_for(image: &ClusterImage, id: BrokerId) -> bool {
     !is_removed(image, id) && image.topic_values.values().any(|topic| topic.remaining.contains(&id))
 }
 
-/// The change that `me` has to write for a topic of which it has found no log; `None` also if the topic is not being deleted.
+/// The change that `me` has to write for a topic of which it has found no log; `None` also if the topic is
+/// not being deleted.
 ///
-/// `unopened_since`: a log directory of `me` could not be opened at the start that registered with this epoch. It may have logs of older topics.
+/// `unopened_since`: a log directory of `me` could not be opened at the start that registered with this
+/// epoch. It may have logs of older topics.
 pub fn ending(
     image: &ClusterImage,
     topic: TopicId,
@@ -70,8 +75,9 @@ pub fn ending(
     remaining.contains(&me).then_some(DeletionStep::Removed)
 }
 
-/// Whether a topic may have had logs before the registration with the epoch `since`. Broker epochs are revisions of etcd. So the
-/// topic is newer if any of its brokers had that epoch, or a later one, when the topic was created.
+/// Whether a topic may have had logs before the registration with the epoch `since`. Broker epochs are
+/// revisions of etcd. So the topic is newer if any of its brokers had that epoch, or a later one, when the
+/// topic was created.
 fn may_have_older_logs(topic: &TopicValue, since: BrokerEpoch) -> bool {
     let has_adopted_logs = topic.leader_epoch.get() > 0;
     let is_newer =

@@ -1,6 +1,7 @@
 //! The brokers that are needed to undelete a topic with all of its records. Pure.
 //!
-//! Their logs are no longer replicas, so nothing copies them to other brokers. Such a broker must not be unregistered while it is offline.
+//! Their logs are no longer replicas, so nothing copies them to other brokers. Such a broker must not be
+//! unregistered while it is offline.
 
 use std::collections::BTreeSet;
 
@@ -64,7 +65,8 @@ mod tests {
         image
     }
 
-    /// The needed ones of the brokers 1 to 4, for a deleted topic on the brokers 1 to 3 that was on broker 4 before.
+    /// The needed ones of the brokers 1 to 4, for a deleted topic on the brokers 1 to 3 that was on broker 4
+    /// before.
     fn needed(image: &ClusterImage, isrs: &[&[i32]]) -> Vec<i32> {
         let holders: Vec<_> = (1..=3).map(BrokerId).collect();
         let undo = UndeleteInfo {

@@ -1,7 +1,8 @@
 //! Placement of partitions, reassignments, balance of replicas and leaders, and the end of deleted topics.
 //!
-//! The decisions are pure functions of the image; the broker applies them through `metadata/`. Any broker may place a new topic or
-//! begin a reassignment, because the transaction compares what it relies on. Only the elected controller completes longer operations.
+//! The decisions are pure functions of the image; the broker applies them through `metadata/`. Any broker may
+//! place a new topic or begin a reassignment, because the transaction compares what it relies on. Only the
+//! elected controller completes longer operations.
 //!
 //! Read first: [`placement`], then [`plan`], then [`balance`].
 #![cfg(unix)]

@@ -7,8 +7,8 @@ use ketcd_metadata::keys::Substitute;
 
 use super::balance::{BrokerPolicy, Member};
 
-/// The locations of all known brokers. A broker without a rack conflicts with no other broker, and does not count as a further rack. The
-/// same holds for nodes.
+/// The locations of all known brokers. A broker without a rack conflicts with no other broker, and does not
+/// count as a further rack. The same holds for nodes.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Locations {
     locations: BTreeMap<BrokerId, Location>,
@@ -36,7 +36,8 @@ impl Locations {
             && self.in_unused_racks(replicas).next().is_some()
     }
 
-    /// The moves, from one broker to another, after which fewer of the replicas share a node and no fewer racks are used.
+    /// The moves, from one broker to another, after which fewer of the replicas share a node and no fewer
+    /// racks are used.
     pub fn moves_to_other_nodes(&self, replicas: &[BrokerId]) -> impl Iterator<Item = (BrokerId, BrokerId)> {
         let shares = move |from: &BrokerId| {
             self.takers.contains(from) && self.others_on_node(replicas, *from, *from) > 0
@@ -52,13 +53,15 @@ impl Locations {
         })
     }
 
-    /// Whether the replicas are in no fewer racks and share no more nodes after the one on `from` has moved to `to`.
+    /// Whether the replicas are in no fewer racks and share no more nodes after the one on `from` has moved
+    /// to `to`.
     pub fn keeps_spread(&self, replicas: &[BrokerId], from: BrokerId, to: BrokerId) -> bool {
         self.keeps_racks(replicas, from, to) && self.keeps_nodes(replicas, from, to)
     }
 
-    /// The brokers to which the replica of a substitute may move: the one that it replaces, unless fewer racks or nodes would be used then. If
-    /// the substitute is in the rack of another replica, also those in unused racks, because a rack may come back with other brokers.
+    /// The brokers to which the replica of a substitute may move: the one that it replaces, unless fewer
+    /// racks or nodes would be used then. If the substitute is in the rack of another replica, also those in
+    /// unused racks, because a rack may come back with other brokers.
     pub fn return_targets(
         &self,
         replicas: &[BrokerId],

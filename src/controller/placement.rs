@@ -1,9 +1,10 @@
 //! Chooses the brokers for the replicas of new partitions. It does no I/O.
 //!
-//! The preferred leaders are chosen first, in turn. Each follower then goes to a rack and a node that its partition does not use yet. If
-//! several brokers qualify, the one with the fewest replicas of the topic wins. For example, six partitions with three replicas give
-//! each of six brokers one leadership and three replicas. The caller chooses the first leader, so that topics with one partition do not all
-//! use the same broker.
+//! The preferred leaders are chosen first, in turn. Each follower then goes to a rack and a node that its
+//! partition does not use yet. If several brokers qualify, the one with the fewest replicas of the topic
+//! wins. For example, six partitions with three replicas give each of six brokers one leadership and three
+//! replicas. The caller chooses the first leader, so that topics with one partition do not all use the same
+//! broker.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -41,8 +42,9 @@ pub enum PlacementError {
     },
     /// More replicas than brokers requested.
     #[error(
-        "Unable to replicate the partition {replication_factor} time(s): The target replication factor of {replication_factor} cannot be reached \
-         because only {brokers} broker(s) are registered or some brokers have all their log directories cordoned."
+        "Unable to replicate the partition {replication_factor} time(s): The target replication factor of \
+         {replication_factor} cannot be reached because only {brokers} broker(s) are registered or some \
+         brokers have all their log directories cordoned."
     )]
     NotEnoughBrokers {
         /// The requested number.
@@ -64,7 +66,8 @@ pub fn place(
 
 /// The brokers that take turns in getting the replicas of one topic, and what each of them has got so far.
 pub struct Round<'c> {
-    /// Neighbours are in different racks and on different nodes, as far as the numbers of brokers in the racks and on the nodes allow.
+    /// Neighbours are in different racks and on different nodes, as far as the numbers of brokers in the
+    /// racks and on the nodes allow.
     seats: Vec<Seat<'c>>,
 }
 
@@ -83,7 +86,8 @@ impl<'c> Round<'c> {
         Self { seats: Vec::new() }.or_else(candidates)
     }
 
-    /// Adds brokers that get replicas only if the earlier ones are too few. They lead only if there are no earlier ones.
+    /// Adds brokers that get replicas only if the earlier ones are too few. They lead only if there are no
+    /// earlier ones.
     pub fn or_else(mut self, reserves: &'c [Candidate]) -> Self {
         let rank = self.seats.last().map_or(0, |last| last.rank + 1);
         let by_node = alternating(reserves, |location| &location.node);
@@ -105,8 +109,8 @@ impl<'c> Round<'c> {
         self
     }
 
-    /// Returns the replicas of each new partition, with the preferred leader first. Among equal brokers, the one at position `start` leads
-    /// first.
+    /// Returns the replicas of each new partition, with the preferred leader first. Among equal brokers, the
+    /// one at position `start` leads first.
     ///
     /// Errors: [`PlacementError`] if a number is invalid or there are too few brokers.
     pub fn place(
@@ -144,8 +148,8 @@ impl<'c> Round<'c> {
         Some(seat.broker)
     }
 
-    /// Adds followers to the `current` replicas of a partition, until there are `replicas` or no broker is left. `turn` numbers the
-    /// partitions, and varies the choice among equal brokers.
+    /// Adds followers to the `current` replicas of a partition, until there are `replicas` or no broker is
+    /// left. `turn` numbers the partitions, and varies the choice among equal brokers.
     pub fn fill(&mut self, current: &[Candidate], replicas: usize, turn: usize) -> Vec<BrokerId> {
         let mut free = self.followers_of(current.first(), turn);
         free.retain(|seat| current.iter().all(|replica| replica.id != seat.broker.id));
@@ -158,7 +162,8 @@ impl<'c> Round<'c> {
             used.push(seat.broker);
         }
 
-        // The second replica takes over when the leader fails. In the order of the turn, it is not always the same broker.
+        // The second replica takes over when the leader fails. In the order of the turn, it is not always the
+        // same broker.
         free.sort_by_key(|seat| seat.rank);
         let added = free.iter().map(|seat| seat.broker).filter(|broker| used.contains(broker));
         current.iter().chain(added).map(|broker| broker.id).collect()
@@ -188,7 +193,8 @@ impl Seat<'_> {
         let others = || used.iter().map(|replica| &replica.location);
         let shares_rack = others().any(|other| other.rack == location.rack);
 
-        // A broker cannot follow the partitions that it leads. If many of them still lack followers, this broker has few chances to catch up later.
+        // A broker cannot follow the partitions that it leads. If many of them still lack followers, this
+        // broker has few chances to catch up later.
         (self.rank, shares_rack, location.on_same_node(others()), self.replicas, Reverse(self.unfilled))
     }
 }

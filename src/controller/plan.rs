@@ -1,7 +1,8 @@
 //! The controller's next tasks. Pure.
 //!
-//! A plan lists partitions where a change may be due. The `replication` module decides from the same image which change, and whether
-//! it is possible yet. Every change compares the controller's candidate key: a controller that was replaced cannot write.
+//! A plan lists partitions where a change may be due. The `replication` module decides from the same image
+//! which change, and whether it is possible yet. Every change compares the controller's candidate key: a
+//! controller that was replaced cannot write.
 
 use std::sync::Arc;
 
@@ -9,7 +10,8 @@ use ketcd_base::types::TopicId;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
 use ketcd_metadata::txn::partitions::Precondition;
 
-/// The most leaderships that one balance check transfers to preferred replicas (`MAX_ELECTIONS_PER_IMBALANCE`).
+/// The most leaderships that one balance check transfers to preferred replicas
+/// (`MAX_ELECTIONS_PER_IMBALANCE`).
 pub const ELECTIONS_MAX: usize = 1_000;
 
 /// A change that may be due.
@@ -52,8 +54,9 @@ const fn is_reassigned(state: &PartitionImage) -> bool {
     !state.adding.is_empty() || !state.removing.is_empty()
 }
 
-/// Lists the tasks of the controller for `topics`, in the order of topics and partitions; the more urgent task of a partition first. `balance`:
-/// also check the preferred leaders (`leader.imbalance.check.interval.seconds`).
+/// Lists the tasks of the controller for `topics`, in the order of topics and partitions; the more urgent
+/// task of a partition first. `balance`: also check the preferred leaders
+/// (`leader.imbalance.check.interval.seconds`).
 pub fn plan<'i>(
     image: &ClusterImage,
     topics: impl IntoIterator<Item = &'i Arc<TopicImage>>,
@@ -79,7 +82,8 @@ pub fn plan<'i>(
     tasks
 }
 
-/// Whether the preferred replica does not lead although it is in the ISR, registered, accepts leaderships, and has recovered its logs.
+/// Whether the preferred replica does not lead although it is in the ISR, registered, accepts leaderships,
+/// and has recovered its logs.
 pub fn is_imbalanced(image: &ClusterImage, state: &PartitionImage) -> bool {
     let Some(preferred) = state.replicas.first() else { return false };
     let leads = state.leader.is_some_and(|leader| leader.id == *preferred);

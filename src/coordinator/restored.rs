@@ -1,4 +1,5 @@
-//! Turns the offsets that a restore from a bucket has left in etcd ([`ketcd_metadata::restored_offsets`]) into records of the coordinators.
+//! Turns the offsets that a restore from a bucket has left in etcd ([`ketcd_metadata::restored_offsets`])
+//! into records of the coordinators.
 
 use bytes::Bytes;
 use ketcd_base::types::Millis;
@@ -14,7 +15,8 @@ use super::share::records::{self as share, Snapshot};
 use super::share::shard::NO_LEADER;
 use super::share::{STATE_TOPIC, ShareKey};
 
-/// The epoch of a restored share group, and of its states. A state epoch of 0 would mean that the state is lost.
+/// The epoch of a restored share group, and of its states. A state epoch of 0 would mean that the state is
+/// lost.
 const SHARE_EPOCH: i32 = 1;
 
 /// The restored offsets of a partition of a coordinator's `topic`, if there are any.

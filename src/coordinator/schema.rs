@@ -1,4 +1,5 @@
-//! Keys and values of internal topics: a key is its type and fields in the non-compact format, a value is its version and fields.
+//! Keys and values of internal topics: a key is its type and fields in the non-compact format, a value is its
+//! version and fields.
 
 use std::sync::Arc;
 
@@ -7,8 +8,8 @@ use ketcd_protocol::codec::message::Wire;
 use ketcd_protocol::codec::reader::{DecodeError, Reader};
 use ketcd_protocol::codec::writer::Writer;
 
-/// The longest name that a record can hold: keys and classic groups use 16-bit lengths. `protocol::guard` refuses
-/// longer strings; the shard checks ids that are built from several strings.
+/// The longest name that a record can hold: keys and classic groups use 16-bit lengths. `protocol::guard`
+/// refuses longer strings; the shard checks ids that are built from several strings.
 pub const NAME_BYTES_MAX: usize = i16::MAX as usize;
 
 /// A key of this type that begins with these names.
@@ -36,8 +37,8 @@ fn encode(mut writer: Writer, value: &impl Wire) -> Bytes {
     writer.buffer.freeze()
 }
 
-/// A tombstone gives `Some(None)`, a version above `newest` gives `None`. Versions from `flexible_from` on use the
-/// compact format.
+/// A tombstone gives `Some(None)`, a version above `newest` gives `None`. Versions from `flexible_from` on
+/// use the compact format.
 pub(super) fn decode_value<T: Wire>(
     value: Option<&[u8]>,
     newest: i16,

@@ -10,8 +10,8 @@ use tonic_prost::prost::Message;
 use super::error::RequestError;
 use super::key_range::{KeyRange, contains, key_range};
 
-/// Maximum number of compares, of operations on success, and of operations on failure in one Txn. Nested ones count
-/// with their parents (etcd's `--max-txn-ops` default).
+/// Maximum number of compares, of operations on success, and of operations on failure in one Txn. Nested ones
+/// count with their parents (etcd's `--max-txn-ops` default).
 pub const MAX_TXN_OPS: usize = 128;
 /// The largest request (etcd's `--max-request-bytes` default).
 pub const MAX_REQUEST_BYTES: usize = 3 << 19;
@@ -39,7 +39,8 @@ pub fn delete(request: &PbDeleteRequest) -> Result<(), RequestError> {
 
 /// Checks a whole Txn, nested ones included.
 ///
-/// Refuses invalid operations, too many of them, a key that is changed twice in one branch, and what is too large.
+/// Refuses invalid operations, too many of them, a key that is changed twice in one branch, and what is too
+/// large.
 pub fn txn(request: &PbTxnRequest) -> Result<(), RequestError> {
     txn_fields(request, MAX_TXN_OPS)?;
     changed_keys(&request.success)?;

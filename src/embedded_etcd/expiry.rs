@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use super::service::Service;
 
-/// Maximum sleep while there are leases. After a suspend of the machine the clock of the leases has advanced, but
-/// timers have not.
+/// Maximum sleep while there are leases. After a suspend of the machine the clock of the leases has advanced,
+/// but timers have not.
 const LONGEST_SLEEP: Duration = Duration::from_millis(500);
 /// The sleep without leases. A grant wakes the task earlier.
 const IDLE_SLEEP: Duration = Duration::from_secs(3600);

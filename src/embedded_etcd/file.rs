@@ -1,11 +1,11 @@
-//! The store's file: a redb database with the changes, the leases and a few numbers. All disk access is in this
-//! module.
+//! The store's file: a redb database with the changes, the leases and a few numbers. All disk access is in
+//! this module.
 //!
-//! Each commit is one redb transaction with `Durability::Immediate`: one sync, and the data is on disk when the commit
-//! returns. redb's one-phase commit, in which checksums identify the complete commit slot after a crash, is sufficient
-//! because only this process writes the file. Opening the file verifies all of it; the bounded history
-//! keeps that short. Without `fsync` a commit only reaches the page cache: it survives the end of the process, but not
-//! a crash of the machine.
+//! Each commit is one redb transaction with `Durability::Immediate`: one sync, and the data is on disk when
+//! the commit returns. redb's one-phase commit, in which checksums identify the complete commit slot after a
+//! crash, is sufficient because only this process writes the file. Opening the file verifies all of it; the
+//! bounded history keeps that short. Without `fsync` a commit only reaches the page cache: it survives the
+//! end of the process, but not a crash of the machine.
 
 use std::io::ErrorKind;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -66,8 +66,8 @@ pub enum FileError {
     },
     /// Its checksums or its contents are wrong.
     #[error(
-        "{path} is damaged: {cause}. Move it away, and restore it from the copy in the broker's first log directory: \
-         ketcd meta restore {data} --data {data} --yes",
+        "{path} is damaged: {cause}. Move it away, and restore it from the copy in the broker's first log \
+         directory: ketcd meta restore {data} --data {data} --yes",
         data = path.parent().unwrap_or(path).display()
     )]
     Damaged { path: PathBuf, cause: String },
@@ -272,8 +272,9 @@ mod tests {
     /// Number of commits in these tests.
     const COMMITS: i64 = 4;
 
-    /// Creates a store, grants a lease in each of some commits, defragments and closes the file, unless the process is
-    /// killed after some writes. Returns the number of successful commits, and whether the process was killed.
+    /// Creates a store, grants a lease in each of some commits, defragments and closes the file, unless the
+    /// process is killed after some writes. Returns the number of successful commits, and whether the process
+    /// was killed.
     fn run(path: &Path, writes: usize) -> (usize, bool) {
         let backend = Backend::open(path, false).unwrap();
         backend.fault().kill_after(writes);

@@ -6,8 +6,8 @@ use std::time::Duration;
 use super::error::RequestError;
 use super::mvcc::Key;
 
-/// Minimum TTL in seconds: 1.5 times the default election timeout, rounded up, as in an etcd server with default
-/// settings.
+/// Minimum TTL in seconds: 1.5 times the default election timeout, rounded up, as in an etcd server with
+/// default settings.
 pub const MIN_TTL_SECONDS: i64 = 2;
 /// Maximum TTL in seconds (etcd's `MaxLeaseTTL`).
 pub const MAX_TTL_SECONDS: i64 = 9_000_000_000;
@@ -42,8 +42,8 @@ impl Leases {
         Ok(ttl.max(MIN_TTL_SECONDS))
     }
 
-    /// Adds a lease with its full TTL from `now` on. Also used for leases read from the file: a restart expires no
-    /// lease.
+    /// Adds a lease with its full TTL from `now` on. Also used for leases read from the file: a restart
+    /// expires no lease.
     pub fn insert(&mut self, id: i64, ttl: i64, now: Duration) {
         self.0.insert(id, Lease { ttl, deadline: deadline(now, ttl), keys: BTreeSet::new() });
     }
@@ -58,8 +58,8 @@ impl Leases {
         self.0.remove(&id)
     }
 
-    /// Renews a lease and returns its TTL; `None` if there is no such lease or it has expired (its keys are about to
-    /// be deleted, so a late renewal must fail).
+    /// Renews a lease and returns its TTL; `None` if there is no such lease or it has expired (its keys are
+    /// about to be deleted, so a late renewal must fail).
     pub fn renew(&mut self, id: i64, now: Duration) -> Option<i64> {
         let lease = self.0.get_mut(&id).filter(|lease| lease.deadline > now)?;
         lease.deadline = deadline(now, lease.ttl);

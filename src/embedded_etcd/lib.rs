@@ -1,13 +1,13 @@
 //! An embedded etcd: serves etcd's v3 gRPC API on loopback and stores its data in one file or in memory.
 //!
-//! For a single machine: `ketcd dev` and nodes with `etcd.endpoints = embedded`. It implements the part of the API
-//! that the broker and `etcdctl` use: KV, Watch, Lease, status, alarms, defragmentation and the member list. It can have
-//! one user with a password. It has no peers and no TLS, and therefore refuses addresses other than loopback. `tests/integration/metadata/`
-//! compares it with real etcd servers.
+//! For a single machine: `ketcd dev` and nodes with `etcd.endpoints = embedded`. It implements the part of
+//! the API that the broker and `etcdctl` use: KV, Watch, Lease, status, alarms, defragmentation and the
+//! member list. It can have one user with a password. It has no peers and no TLS, and therefore refuses
+//! addresses other than loopback. `tests/integration/metadata/` compares it with real etcd servers.
 //!
-//! This module does not depend on the broker's keys. The logic is pure ([`store`], [`mvcc`], [`txn`], [`range`],
-//! [`lease`], [`watcher`]); I/O is in [`writer`] (the file, on a thread for blocking work), [`service`] (gRPC) and [`expiry`] (expired
-//! leases).
+//! This module does not depend on the broker's keys. The logic is pure ([`store`], [`mvcc`], [`txn`],
+//! [`range`], [`lease`], [`watcher`]); I/O is in [`writer`] (the file, on a thread for blocking work),
+//! [`service`] (gRPC) and [`expiry`] (expired leases).
 //!
 //! Read first: [`store`], then [`writer`].
 #![cfg(unix)]
@@ -61,8 +61,8 @@ const BACKLOG: i32 = 128;
 pub const API_VERSION: &str = "3.5.21";
 /// Name of the store's file in a data directory.
 pub const FILE_NAME: &str = "metadata.redb";
-/// Name of the file while its cluster is copied to another etcd. After an interruption no broker starts on it, because the next copy would
-/// miss that broker's changes.
+/// Name of the file while its cluster is copied to another etcd. After an interruption no broker starts on
+/// it, because the next copy would miss that broker's changes.
 pub const COPYING_FILE_NAME: &str = "metadata.copying.redb";
 /// Its name after the copy. Later changes are only in the other etcd, so no broker may use this file again.
 pub const COPIED_FILE_NAME: &str = "metadata.copied.redb";
@@ -77,8 +77,8 @@ const SHUTDOWN_GRACE: Duration = Duration::from_secs(2);
 pub struct EmbeddedOptions {
     /// The file; its directory must exist. `None` keeps all data in memory.
     pub path: Option<PathBuf>,
-    /// Whether a change is acknowledged only after it is on disk. Without, it survives the end of the process, but a power
-    /// failure can lose the newest changes or the whole file: for development and tests.
+    /// Whether a change is acknowledged only after it is on disk. Without, it survives the end of the
+    /// process, but a power failure can lose the newest changes or the whole file: for development and tests.
     pub fsync: bool,
     /// The address to serve. With port 0 the system chooses the port.
     pub listen: SocketAddr,
@@ -114,7 +114,8 @@ impl Default for EmbeddedOptions {
 pub enum StartError {
     /// The address is not loopback, and `allow_remote` is not set.
     #[error(
-        "the embedded etcd serves this machine only and has no authentication: {listen} is not a loopback address"
+        "the embedded etcd serves this machine only and has no authentication: {listen} is not a loopback \
+         address"
     )]
     NotLoopback {
         /// The configured address.
@@ -147,8 +148,8 @@ pub struct EmbeddedEtcd {
 }
 
 impl EmbeddedEtcd {
-    /// Opens the file and starts to serve, on the current runtime. All acknowledged changes are restored, and all leases
-    /// restart with their full TTL.
+    /// Opens the file and starts to serve, on the current runtime. All acknowledged changes are restored, and
+    /// all leases restart with their full TTL.
     pub fn start(options: EmbeddedOptions) -> BoxFuture<'static, Result<Self, StartError>> {
         Box::pin(async move {
             let EmbeddedOptions { path, fsync, listen, clock, progress_interval, retention, .. } = options;
@@ -200,8 +201,8 @@ impl EmbeddedEtcd {
         self.address
     }
 
-    /// Ends all streams, completes running requests and closes the file. Waits at most two seconds for unresponsive
-    /// clients.
+    /// Ends all streams, completes running requests and closes the file. Waits at most two seconds for
+    /// unresponsive clients.
     pub async fn shutdown(self) {
         let Self { closing, tasks, closed, .. } = self;
         drop(closing);

@@ -1,6 +1,7 @@
 //! The multi-version map: every key with all versions since the last compaction, and the log of changes.
 //!
-//! Pure: no clock, no I/O. A version is stored once and shared by the index (by key) and the log (by revision).
+//! Pure: no clock, no I/O. A version is stored once and shared by the index (by key) and the log (by
+//! revision).
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
@@ -154,9 +155,9 @@ impl Mvcc {
 
     /// Drops the versions that only reads below `revision` need, and returns their positions.
     ///
-    /// Keeps for each key the version visible at `revision` and all newer ones, and the changes of `revision` itself,
-    /// because a watch may start there (etcd's #17555). `revision` must be above the last compaction and not above the
-    /// newest revision.
+    /// Keeps for each key the version visible at `revision` and all newer ones, and the changes of `revision`
+    /// itself, because a watch may start there (etcd's #17555). `revision` must be above the last compaction
+    /// and not above the newest revision.
     ///
     /// Cost: the changes between the two compactions.
     pub fn compact(&mut self, revision: i64) -> Vec<Revision> {

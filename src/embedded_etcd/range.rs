@@ -33,8 +33,9 @@ pub const fn check_revision(map: &Mvcc, revision: i64, current: i64) -> Result<(
 
 /// Serves a Range with `current` as the newest visible revision.
 ///
-/// As in etcd, `count` is the number of all keys of the range at the revision, regardless of limit and revision
-/// filters. A sort or a filter visits every key of the range; without them the copying stops at the limit.
+/// As in etcd, `count` is the number of all keys of the range at the revision, regardless of limit and
+/// revision filters. A sort or a filter visits every key of the range; without them the copying stops at the
+/// limit.
 /// # Cost
 /// One pass over the keys of the range. Copies only the result.
 pub fn range(map: &Mvcc, request: &PbRangeRequest, current: i64) -> Result<PbRangeResponse, RequestError> {
@@ -102,8 +103,8 @@ fn count(keys: usize) -> i64 {
 
 type Found<'a> = (&'a Arc<Version>, &'a Live);
 
-/// Sorts the result, which is in key order. Entries with equal sort keys stay in ascending key order. A target other than the key
-/// without an order means ascending (etcd's applier).
+/// Sorts the result, which is in key order. Entries with equal sort keys stay in ascending key order. A
+/// target other than the key without an order means ascending (etcd's applier).
 fn sort(found: &mut [Found<'_>], request: &PbRangeRequest) {
     let is_descending = request.sort_order == 2;
     let compare: fn(&Found<'_>, &Found<'_>) -> Ordering = match request.sort_target {

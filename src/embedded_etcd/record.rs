@@ -35,8 +35,9 @@ pub enum Record {
 const LIVE: u8 = 1;
 const DELETED: u8 = 2;
 
-/// Encodes a change without its revision, which is the key in the file. Format: one byte for the kind; for a live key
-/// also create revision, version and lease (8 bytes each, big-endian); then the key's length (4 bytes), key, value.
+/// Encodes a change without its revision, which is the key in the file. Format: one byte for the kind; for a
+/// live key also create revision, version and lease (8 bytes each, big-endian); then the key's length (4
+/// bytes), key, value.
 pub fn encode(version: &Version) -> Vec<u8> {
     let mut bytes = Vec::with_capacity(29 + version.size_bytes());
     match &version.live {

@@ -1,8 +1,8 @@
 //! The state in memory. Pure: no I/O, no clock.
 //!
-//! A request changes it through an [`Execution`](super::txn::Execution), immediately. Its [`Record`]s must be durable before the caller
-//! sends the response and before it makes the new revision visible. Reads get the newest visible revision as an argument, so that they do
-//! not see changes that are not durable yet.
+//! A request changes it through an [`Execution`](super::txn::Execution), immediately. Its [`Record`]s must be
+//! durable before the caller sends the response and before it makes the new revision visible. Reads get the
+//! newest visible revision as an argument, so that they do not see changes that are not durable yet.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,9 +33,10 @@ pub struct Store {
 }
 
 impl Store {
-    /// Applies one record. All state changes go through this function, live and during a replay, except that a live compaction and the
-    /// renewals of leases change the map and the leases themselves: after a restart every lease has its full TTL anyway. In a replay a
-    /// compaction must come before the changes, and a lease before its keys.
+    /// Applies one record. All state changes go through this function, live and during a replay, except that
+    /// a live compaction and the renewals of leases change the map and the leases themselves: after a restart
+    /// every lease has its full TTL anyway. In a replay a compaction must come before the changes, and a
+    /// lease before its keys.
     pub fn replay(&mut self, record: &Record, now: Duration) {
         match record {
             Record::Changed(change) => self.replay_change(change),
@@ -55,8 +56,8 @@ impl Store {
         self.map.insert(Arc::clone(change));
     }
 
-    /// The revision for a compaction that brings the history within `retention`; `None` if none is due. Allows a tenth
-    /// above the limit, so that compactions are rare.
+    /// The revision for a compaction that brings the history within `retention`; `None` if none is due.
+    /// Allows a tenth above the limit, so that compactions are rare.
     pub fn due_compaction(&self, retention: &Retention) -> Option<i64> {
         let newest = self.map.revision();
         let oldest = self.map.compacted().max(0);

@@ -1,8 +1,8 @@
 //! The requests that change something: each creates at most one revision. Pure.
 //!
-//! As in etcd: all compares, also nested ones, are evaluated before the first change. Then every operation on the
-//! chosen path that could fail is checked, so that none fails later. Operations run in order and see the changes of
-//! earlier ones.
+//! As in etcd: all compares, also nested ones, are evaluated before the first change. Then every operation on
+//! the chosen path that could fail is checked, so that none fails later. Operations run in order and see the
+//! changes of earlier ones.
 
 use std::cmp::Ordering;
 use std::sync::Arc;
@@ -23,8 +23,8 @@ use super::range::{check_revision, header, key_value, range};
 use super::record::Record;
 use super::store::Store;
 
-/// The branch that each Txn of a request takes: first the outer one, then the nested ones of that branch in order,
-/// each followed by its own nested ones.
+/// The branch that each Txn of a request takes: first the outer one, then the nested ones of that branch in
+/// order, each followed by its own nested ones.
 type Path = Vec<bool>;
 
 /// Executes one request: collects its changes. If it returns an error, nothing has changed.
@@ -126,7 +126,8 @@ impl<'a> Execution<'a> {
 
     /// Checks whether a put can succeed.
     ///
-    /// Fails if its lease does not exist, then if the key whose value or lease it keeps does not exist: in this order, as in etcd 3.7.
+    /// Fails if its lease does not exist, then if the key whose value or lease it keeps does not exist: in
+    /// this order, as in etcd 3.7.
     fn check_put(&self, request: &PbPutRequest) -> Result<(), RequestError> {
         if request.lease != 0 && self.store.leases.get(request.lease).is_none() {
             return Err(RequestError::LeaseNotFound);
@@ -185,8 +186,8 @@ impl<'a> Execution<'a> {
         }
     }
 
-    /// A compare over a range must hold for each key in it. A missing key has revisions, version and lease 0; every
-    /// comparison with its value fails, even "not equal".
+    /// A compare over a range must hold for each key in it. A missing key has revisions, version and lease 0;
+    /// every comparison with its value fails, even "not equal".
     fn holds(&self, compare: &PbCompare) -> bool {
         let keys = key_range(&compare.key, &compare.range_end);
         let mut found = self.store.map.range(keys, i64::MAX).peekable();
@@ -249,8 +250,8 @@ fn branch(request: &PbTxnRequest, succeeded: bool) -> &[PbTxnRequestOp] {
     if succeeded { &request.success } else { &request.failure }
 }
 
-/// One compare on one key. A target without an operand is compared with 0 or the empty value. An unknown target or
-/// operator never holds.
+/// One compare on one key. A target without an operand is compared with 0 or the empty value. An unknown
+/// target or operator never holds.
 fn key_holds(compare: &PbCompare, entry: Option<(&Arc<Version>, &Live)>) -> bool {
     use PbTargetUnion::{CreateRevision, Lease, ModRevision, Value, Version};
     let Ok(target) = PbCompareTarget::try_from(compare.target) else { return false };

@@ -1,4 +1,5 @@
-//! The next events of one watch. Pure: the task of the stream calls it whenever the visible revision advances.
+//! The next events of one watch. Pure: the task of the stream calls it whenever the visible revision
+//! advances.
 
 use etcd_client::proto::{PbEvent, PbKeyValue};
 

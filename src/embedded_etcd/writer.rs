@@ -1,4 +1,5 @@
-//! The writer owns the file, applies every write and commits them in batches. It blocks on the disk, so it has its own thread.
+//! The writer owns the file, applies every write and commits them in batches. It blocks on the disk, so it
+//! has its own thread.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -21,7 +22,8 @@ pub const QUEUE: usize = 1_024;
 /// Maximum number of requests per commit. Bounds the wait of the first one.
 const BATCH: usize = 512;
 
-/// Sends the response of a write. Dropped if the write is not durable: the caller then gets [`RequestError::Stopped`].
+/// Sends the response of a write. Dropped if the write is not durable: the caller then gets
+/// [`RequestError::Stopped`].
 type Responder = Box<dyn FnOnce() + Send>;
 /// A request that changes the store.
 pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, Responder) + Send>;
@@ -30,7 +32,8 @@ pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, Responder
 pub enum Command {
     /// Apply a write, make it durable, send its response.
     Write(Write),
-    /// The same for a compaction. All changes before it must be durable: readers may still use the visible revision.
+    /// The same for a compaction. All changes before it must be durable: readers may still use the visible
+    /// revision.
     Compact(Write),
     /// Shrink the file.
     Defragment {
@@ -56,8 +59,8 @@ pub fn write<T: Send + 'static>(
 
 /// The store in memory and its newest durable revision.
 ///
-/// The writer applies a batch under the lock, commits it without the lock, and then advances the visible revision. So
-/// readers never see changes that a crash could undo.
+/// The writer applies a batch under the lock, commits it without the lock, and then advances the visible
+/// revision. So readers never see changes that a crash could undo.
 pub struct VisibleStore {
     store: RwLock<Store>,
     visible: watch::Sender<i64>,
@@ -107,8 +110,8 @@ enum Disk {
     Open(File),
     /// A file after a failed write, e.g. on a full disk. It is opened and read again before the next write.
     Failed(PathBuf),
-    /// A file after a failed sync. The page cache may contain data that never reached the disk, so reading the file
-    /// again proves nothing: this process writes no more.
+    /// A file after a failed sync. The page cache may contain data that never reached the disk, so reading
+    /// the file again proves nothing: this process writes no more.
     Untrusted,
 }
 
@@ -217,8 +220,8 @@ impl Writer {
         }
     }
 
-    /// After a failed commit the memory is ahead of the file: reloads it from the file before the next write. Until
-    /// that succeeds, reads continue at the last durable revision.
+    /// After a failed commit the memory is ahead of the file: reloads it from the file before the next write.
+    /// Until that succeeds, reads continue at the last durable revision.
     fn is_ready(&mut self) -> bool {
         let path = match &self.disk {
             Disk::None | Disk::Open(_) => return true,

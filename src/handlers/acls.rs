@@ -1,5 +1,5 @@
-//! CreateAcls (key 30), DescribeAcls (key 29) and DeleteAcls (key 31), all v1-3: the ACLs, which are stored in etcd. Without an
-//! authorizer they return SECURITY_DISABLED, as in Kafka.
+//! CreateAcls (key 30), DescribeAcls (key 29) and DeleteAcls (key 31), all v1-3: the ACLs, which are stored
+//! in etcd. Without an authorizer they return SECURITY_DISABLED, as in Kafka.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -172,7 +172,8 @@ fn described(context: &RequestContext, filter: &AclFilter) -> Vec<DescribeAclsRe
     resources.collect()
 }
 
-/// Converts a filter: names of resource, principal and host; codes of resource type, pattern type, operation and permission.
+/// Converts a filter: names of resource, principal and host; codes of resource type, pattern type, operation
+/// and permission.
 ///
 /// Errors: INVALID_REQUEST for an unknown code.
 fn filter_of(names: [&Option<StrBytes>; 3], codes: [i8; 4]) -> Result<AclFilter, ApiError> {

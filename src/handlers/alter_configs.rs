@@ -1,6 +1,6 @@
-//! IncrementalAlterConfigs (key 44), v0-1: single operations on the configuration of topics, brokers and groups (KIP-339). AlterConfigs (key
-//! 33), v0-2, replaces the whole configuration: keys that are not named return to their defaults. It is deprecated, but older tools still use
-//! it.
+//! IncrementalAlterConfigs (key 44), v0-1: single operations on the configuration of topics, brokers and
+//! groups (KIP-339). AlterConfigs (key 33), v0-2, replaces the whole configuration: keys that are not named
+//! return to their defaults. It is deprecated, but older tools still use it.
 //!
 //! - Operations: 0 set, 1 delete, 2 append, 3 subtract (the last two on lists).
 //! - Resources: 2 topic, 4 broker (empty name: all brokers), 32 group. Broker loggers (8) are not served.
@@ -21,8 +21,8 @@ use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, with_outcome};
 use super::dispatch::wire::{config_entity, repeated};
 
-/// Changes the configuration of each resource, or only validates the changes. `$change` returns the change of a resource. The types of both
-/// APIs have equal fields.
+/// Changes the configuration of each resource, or only validates the changes. `$change` returns the change of
+/// a resource. The types of both APIs have equal fields.
 macro_rules! altered {
     ($request:ident, $context:ident, $access:ident, $change:ident, $result:ty) => {{
         let named = $request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone()));

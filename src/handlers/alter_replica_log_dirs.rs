@@ -1,6 +1,8 @@
-//! AlterReplicaLogDirs (key 34), v1-2. Moves the logs of this broker's replicas between its log directories (KIP-113).
+//! AlterReplicaLogDirs (key 34), v1-2. Moves the logs of this broker's replicas between its log directories
+//! (KIP-113).
 //!
-//! - The response means that a move has begun and survives a crash, not that it is complete. DescribeLogDirs shows its progress.
+//! - The response means that a move has begun and survives a crash, not that it is complete. DescribeLogDirs
+//!   shows its progress.
 //! - A replica that does not exist yet on this broker will be created in the requested directory.
 
 use std::path::Path;

@@ -1,10 +1,12 @@
 //! ApiVersions (key 18), v0-5. Lists the APIs that this broker serves, from the registry.
 //!
 //! - v3+ has the client's software name and version (KIP-511); an invalid one gets INVALID_REQUEST.
-//! - v3+ lists the features (KIP-584) of [`ketcd_metadata::features`]. Supported features with a minimum level of 0 are only listed from
-//!   v4 on: older clients cannot read them (KAFKA-17011).
-//! - v5 names the cluster and the broker that the client means to reach; another one answers REBOOTSTRAP_REQUIRED (KIP-1242).
-//! - An unknown version gets a v0 body with UNSUPPORTED_VERSION and the versions of ApiVersions (KIP-511); responses always have header v0.
+//! - v3+ lists the features (KIP-584) of [`ketcd_metadata::features`]. Supported features with a minimum
+//!   level of 0 are only listed from v4 on: older clients cannot read them (KAFKA-17011).
+//! - v5 names the cluster and the broker that the client means to reach; another one answers
+//!   REBOOTSTRAP_REQUIRED (KIP-1242).
+//! - An unknown version gets a v0 body with UNSUPPORTED_VERSION and the versions of ApiVersions (KIP-511);
+//!   responses always have header v0.
 
 use std::sync::atomic::Ordering;
 
@@ -77,14 +79,16 @@ fn levels(feature: &Feature, range: Levels) -> FeatureLevels {
     FeatureLevels { name: feature.name.into(), min, max }
 }
 
-/// Kafka's rule for software names and versions (`ApiVersionsRequest.isValid`): letters, digits, `-` and `.`, both ends alphanumeric.
+/// Kafka's rule for software names and versions (`ApiVersionsRequest.isValid`): letters, digits, `-` and `.`,
+/// both ends alphanumeric.
 fn is_software_word(word: &str) -> bool {
     let inner = word.bytes().all(|byte| byte.is_ascii_alphanumeric() || byte == b'-' || byte == b'.');
     let ends = [word.bytes().next(), word.bytes().last()];
     inner && ends.iter().all(|end| end.is_some_and(|byte| byte.is_ascii_alphanumeric()))
 }
 
-/// The response to an unsupported version: a v0 body with the error. It lists only ApiVersions, as Kafka does.
+/// The response to an unsupported version: a v0 body with the error. It lists only ApiVersions, as Kafka
+/// does.
 pub fn unsupported_version(context: &RequestContext) -> Reply {
     let apis = find(KEY).map(|it| ServedApi { key: KEY, min: it.min, max: it.max }).into_iter().collect();
     let body = ApiVersionsResponse { apis, ..ApiVersionsResponse::with_error(ErrorCode::UnsupportedVersion) };

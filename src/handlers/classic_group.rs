@@ -1,11 +1,12 @@
-//! The requests of the members of a classic group: JoinGroup (key 11), v0-9; SyncGroup (key 14), v0-5; Heartbeat (key 12), v0-4; LeaveGroup
-//! (key 13), v0-5. JoinGroup and SyncGroup wait for the other members.
+//! The requests of the members of a classic group: JoinGroup (key 11), v0-9; SyncGroup (key 14), v0-5;
+//! Heartbeat (key 12), v0-4; LeaveGroup (key 13), v0-5. JoinGroup and SyncGroup wait for the other members.
 //!
-//! - JoinGroup v0: the rebalance timeout is the session timeout. v4+: a new dynamic member first gets its id (KIP-394). v8+: a reason
-//!   (KIP-800). v9+: the leader may keep the assignment (KIP-814).
-//! - SyncGroup: the leader of the generation sends the assignments of all members. v5+: the member must send the protocol type and the
-//!   protocol name that it expects.
-//! - LeaveGroup v0-2: one member, whose error is the top-level error. v3+: many, also by instance id. v5+: reasons (KIP-800).
+//! - JoinGroup v0: the rebalance timeout is the session timeout. v4+: a new dynamic member first gets its id
+//!   (KIP-394). v8+: a reason (KIP-800). v9+: the leader may keep the assignment (KIP-814).
+//! - SyncGroup: the leader of the generation sends the assignments of all members. v5+: the member must send
+//!   the protocol type and the protocol name that it expects.
+//! - LeaveGroup v0-2: one member, whose error is the top-level error. v3+: many, also by instance id. v5+:
+//!   reasons (KIP-800).
 //! - Static members (KIP-345): JoinGroup v5+, the others v3+.
 
 use ketcd_base::types::MaybeFuture;
@@ -76,7 +77,8 @@ impl Api for Heartbeat {
             MaybeFuture::Ready(ErrorCode::InvalidGroupId)
         } else {
             ask_coordinator(&context, allowed, &self.group.clone(), self, |error| match error {
-                // Sessions start again when the group is loaded, so the member need not do anything (as in Kafka).
+                // Sessions start again when the group is loaded, so the member need not do anything (as in
+                // Kafka).
                 ErrorCode::CoordinatorLoadInProgress => ErrorCode::None,
                 error => error,
             })

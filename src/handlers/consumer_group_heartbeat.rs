@@ -1,6 +1,8 @@
-//! ConsumerGroupHeartbeat (key 68), v0-1. Members of a KIP-848 group use this one request to join, stay in the group, reconcile and leave.
+//! ConsumerGroupHeartbeat (key 68), v0-1. Members of a KIP-848 group use this one request to join, stay in
+//! the group, reconcile and leave.
 //!
-//! - v0: the coordinator generates the id of a new member. v1+: the member generates it (KIP-1082), and can subscribe to a pattern.
+//! - v0: the coordinator generates the id of a new member. v1+: the member generates it (KIP-1082), and can
+//!   subscribe to a pattern.
 //! - A null field means "unchanged". A malformed request results in INVALID_REQUEST with a message.
 
 use ketcd_base::types::ids::encode_uuid;

@@ -1,6 +1,7 @@
 //! CreateTopics (key 19), v2-7. Any broker assigns the replicas and creates a topic in one etcd transaction.
 //!
-//! - v5 returns partitions, replication factor and the effective configuration (KIP-525); v7 also the topic id.
+//! - v5 returns partitions, replication factor and the effective configuration (KIP-525); v7 also the topic
+//!   id.
 //! - -1 selects the broker's `num.partitions` and `default.replication.factor` (KIP-464).
 
 use std::collections::BTreeMap;

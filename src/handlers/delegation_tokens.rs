@@ -1,5 +1,6 @@
-//! CreateDelegationToken (key 38), v1-3, RenewDelegationToken (key 39), v1-2, ExpireDelegationToken (key 40), v1-2, and
-//! DescribeDelegationToken (key 41), v1-3 (KIP-48). From v3 on, a client can create a token for another user (KIP-373).
+//! CreateDelegationToken (key 38), v1-3, RenewDelegationToken (key 39), v1-2, ExpireDelegationToken (key 40),
+//! v1-2, and DescribeDelegationToken (key 41), v1-3 (KIP-48). From v3 on, a client can create a token for
+//! another user (KIP-373).
 
 use std::time::Duration;
 
@@ -42,7 +43,8 @@ impl RequestContext {
         Ok((user, key.ok_or(ErrorCode::DelegationTokenAuthDisabled)?))
     }
 
-    /// Makes a delegation token expire in `period_ms`, or at its maximum timestamp if that is earlier. Returns the new expiry timestamp.
+    /// Makes a delegation token expire in `period_ms`, or at its maximum timestamp if that is earlier.
+    /// Returns the new expiry timestamp.
     async fn extend_token(&self, hmac: &Bytes, period_ms: i64) -> Result<i64, ErrorCode> {
         let (user, key) = self.token_user()?;
         let tokens = self.broker.auth.tokens();
@@ -66,7 +68,8 @@ fn millis(time: Duration) -> i64 {
     i64::try_from(time.as_millis()).unwrap_or(i64::MAX)
 }
 
-/// Maximum number of tokens that one user may request, because etcd and the image of every broker hold all tokens.
+/// Maximum number of tokens that one user may request, because etcd and the image of every broker hold all
+/// tokens.
 const TOKENS_MAX: usize = 10_000;
 /// Maximum number of users that may renew a token.
 const RENEWERS_MAX: usize = 100;
@@ -138,8 +141,8 @@ async fn create(
     })
 }
 
-/// The token then expires after the requested period, or after `delegation.token.expiry.time.ms` if that is shorter or the request has no
-/// period above 0.
+/// The token then expires after the requested period, or after `delegation.token.expiry.time.ms` if that is
+/// shorter or the request has no period above 0.
 impl AsyncApi for RenewDelegationTokenRequest {
     const VERSIONS: Versions = 1..=2;
 

@@ -1,4 +1,5 @@
-//! DeleteGroups (key 42), v0-3. Deletes groups without members, and their offsets. A group that is named twice is deleted once.
+//! DeleteGroups (key 42), v0-3. Deletes groups without members, and their offsets. A group that is named
+//! twice is deleted once.
 //!
 //! v3 has a message for each error.
 

@@ -1,5 +1,6 @@
-//! DeleteRecords (key 21), v0-2. Moves the log start offset; -1 means up to the high watermark (KIP-107). Responds when all running
-//! replicas that could be elected have moved theirs: otherwise the records could return with a new leader.
+//! DeleteRecords (key 21), v0-2. Moves the log start offset; -1 means up to the high watermark (KIP-107).
+//! Responds when all running replicas that could be elected have moved theirs: otherwise the records could
+//! return with a new leader.
 
 use std::ops::Range;
 use std::time::Duration;

@@ -1,6 +1,7 @@
 //! DeleteTopics (key 20), v1-6. Marks topics for deletion; v6 names them by name or by id.
 //!
-//! - The id of a topic that etcd does not contain, or whose deletion can be undone, deletes the logs that brokers still have for it.
+//! - The id of a topic that etcd does not contain, or whose deletion can be undone, deletes the logs that
+//!   brokers still have for it.
 
 use std::collections::BTreeMap;
 

@@ -1,7 +1,8 @@
 //! DescribeCluster (key 60), v0-2. The brokers, the controller and the cluster's id.
 //!
 //! - v1 endpoint type: only brokers (1) are served; controllers (2) are not a separate quorum here (KIP-919).
-//! - v2 can include fenced brokers: those without a registration that were not unregistered, with their last address (KIP-1073).
+//! - v2 can include fenced brokers: those without a registration that were not unregistered, with their last
+//!   address (KIP-1073).
 
 use kafka_protocol::messages::describe_cluster_response::DescribeClusterBroker;
 use kafka_protocol::messages::{DescribeClusterRequest, DescribeClusterResponse};

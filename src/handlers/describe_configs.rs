@@ -1,8 +1,8 @@
-//! DescribeConfigs (key 32), v1-4. The effective configuration of topics, brokers and groups, with source, synonyms, type and
-//! documentation, all from the one registry of keys.
+//! DescribeConfigs (key 32), v1-4. The effective configuration of topics, brokers and groups, with source,
+//! synonyms, type and documentation, all from the one registry of keys.
 //!
-//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32 group,
-//!   whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers ([`stored`]).
+//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32
+//!   group, whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers ([`stored`]).
 
 use std::sync::Arc;
 
@@ -64,7 +64,8 @@ impl AsyncApi for DescribeConfigsRequest {
     }
 }
 
-/// The response to another broker's question, if `resource` is one: the name of its entry ends with an argument.
+/// The response to another broker's question, if `resource` is one: the name of its entry ends with an
+/// argument.
 fn report_for_broker(
     context: &RequestContext,
     access: &Access,
@@ -148,8 +149,8 @@ fn rows(
     }
 }
 
-/// The entries whose names are not in the registry of keys: what was applied, the report about one partition, the tiers and the damaged
-/// replicas of a topic, and plans.
+/// The entries whose names are not in the registry of keys: what was applied, the report about one partition,
+/// the tiers and the damaged replicas of a topic, and plans.
 async fn without_keys(
     context: &RequestContext,
     access: &Access,

@@ -1,8 +1,9 @@
-//! DescribeGroups (key 15), v0-6, returns classic groups with their members; ConsumerGroupDescribe (key 69), v0-1, KIP-848 groups with their
-//! members, assignments and target assignments; ShareGroupDescribe (key 77), v1, share groups.
+//! DescribeGroups (key 15), v0-6, returns classic groups with their members; ConsumerGroupDescribe (key 69),
+//! v0-1, KIP-848 groups with their members, assignments and target assignments; ShareGroupDescribe (key 77),
+//! v1, share groups.
 //!
-//! - DescribeGroups v3+: authorized operations. v4+: instance ids (KIP-345). A group that does not exist is GROUP_ID_NOT_FOUND with a message
-//!   from v6 on (KIP-1043); before, it is `Dead` without an error.
+//! - DescribeGroups v3+: authorized operations. v4+: instance ids (KIP-345). A group that does not exist is
+//!   GROUP_ID_NOT_FOUND with a message from v6 on (KIP-1043); before, it is `Dead` without an error.
 //! - ConsumerGroupDescribe v1+: the protocol of each member (KIP-1099).
 
 use ketcd_base::types::MaybeFuture;

@@ -1,5 +1,6 @@
-//! DescribeLogDirs (key 35), v1-5. The log directories, their disk space (KIP-827), and the partitions in them. A log that is being moved
-//! is also listed in its target directory, with `is_future`. v5+ tells which directories get no new logs (KIP-1066).
+//! DescribeLogDirs (key 35), v1-5. The log directories, their disk space (KIP-827), and the partitions in
+//! them. A log that is being moved is also listed in its target directory, with `is_future`. v5+ tells which
+//! directories get no new logs (KIP-1066).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

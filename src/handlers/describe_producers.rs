@@ -1,4 +1,5 @@
-//! DescribeProducers (key 61), v0. Returns the producers whose state a partition has (KIP-664). Followers answer too.
+//! DescribeProducers (key 61), v0. Returns the producers whose state a partition has (KIP-664). Followers
+//! answer too.
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::describe_producers_response::{

@@ -1,7 +1,8 @@
-//! DescribeTopicPartitions (key 75), v0. Returns topics page by page, with eligible leader replicas (KIP-966).
+//! DescribeTopicPartitions (key 75), v0. Returns topics page by page, with eligible leader replicas
+//! (KIP-966).
 //!
-//! - Without names it returns all topics. Topics are sorted by name, with at most `response_partition_limit` and
-//!   `max.request.partition.size.limit` partitions.
+//! - Without names it returns all topics. Topics are sorted by name, with at most `response_partition_limit`
+//!   and `max.request.partition.size.limit` partitions.
 //! - The cursor names the first partition of the next page.
 
 use std::collections::BTreeSet;

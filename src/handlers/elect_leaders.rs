@@ -1,8 +1,8 @@
 //! ElectLeaders (key 43), v0-2. Preferred and unclean elections (KIP-460). Any broker handles it.
 //!
 //! - v0 supports only the preferred election, and has no top-level error.
-//! - Without partitions it covers all of them. The response then leaves out the partitions that have the right leader, as in Kafka. It also
-//!   leaves out a partition whose preferred replica is damaged.
+//! - Without partitions it covers all of them. The response then leaves out the partitions that have the
+//!   right leader, as in Kafka. It also leaves out a partition whose preferred replica is damaged.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

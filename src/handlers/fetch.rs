@@ -1,11 +1,14 @@
 //! Fetch (key 1), v4-18. Reads many partitions, waits for data, keeps sessions.
 //!
-//! - v5 log start offset, v7 sessions (KIP-227), v9 leader epochs (KIP-320), v12 last fetched epoch and divergence (KIP-595), v13 topic ids
-//!   (KIP-516), v15 replica state (KIP-903), v16 node endpoints (KIP-951). v17 and v18 add fields that only followers send.
-//! - The records in the response are slices of mapped segments: the body is encoded around them ([`FetchBody`]).
-//! - A follower sends its broker id and broker epoch (v15+). It reads up to the log end, and its position counts for the ISR.
-//! - A consumer that sends its rack is redirected to a replica there if `replica.selector.class` is set. Consumers since v11 may read from
-//!   followers (KIP-392).
+//! - v5 log start offset, v7 sessions (KIP-227), v9 leader epochs (KIP-320), v12 last fetched epoch and
+//!   divergence (KIP-595), v13 topic ids (KIP-516), v15 replica state (KIP-903), v16 node endpoints
+//!   (KIP-951). v17 and v18 add fields that only followers send.
+//! - The records in the response are slices of mapped segments: the body is encoded around them
+//!   ([`FetchBody`]).
+//! - A follower sends its broker id and broker epoch (v15+). It reads up to the log end, and its position
+//!   counts for the ISR.
+//! - A consumer that sends its rack is redirected to a replica there if `replica.selector.class` is set.
+//!   Consumers since v11 may read from followers (KIP-392).
 
 use std::pin::pin;
 use std::time::Duration;
@@ -45,7 +48,8 @@ const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 16;
 /// Maximum wait of a fetch, whatever it requests, because a waiting fetch holds the memory of its request.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The same for requests above [`SMALL_REQUEST_BYTES`], whose memory followers may need. Clients send the next fetch immediately.
+/// The same for requests above [`SMALL_REQUEST_BYTES`], whose memory followers may need. Clients send the
+/// next fetch immediately.
 const WAIT_MAX_LARGE: Duration = Duration::from_secs(1);
 const SMALL_REQUEST_BYTES: usize = 8 << 10;
 const READ_COMMITTED: i8 = 1;
@@ -61,7 +65,8 @@ impl RawApi for FetchRequest {
         let params = fetch_params(&context, &request, body.len());
 
         let mut permissions = context.permissions();
-        // A follower may read every topic. A client that poses as one must not move the high watermark (rule X10).
+        // A follower may read every topic. A client that poses as one must not move the high watermark
+        // (rule X10).
         if params.follower.is_some()
             && let Some(permissions) = permissions.take()
             && !permissions.cluster(Operation::ClusterAction)
@@ -70,7 +75,8 @@ impl RawApi for FetchRequest {
             return Ok(refuse(&context, ErrorCode::ClusterAuthorizationFailed));
         }
 
-        // This does not wait for the future below, so that the epochs of a session arrive in the order in which they were sent.
+        // This does not wait for the future below, so that the epochs of a session arrive in the order in
+        // which they were sent.
         let mut session = match enter_session(&context, &request, &params) {
             Ok(session) => session,
             Err(error) => return Ok(refuse(&context, error.code())),
@@ -226,7 +232,8 @@ impl<'a> ResponseBuilder<'a> {
         }
     }
 
-    /// In an incremental session the response contains only partitions with something new. The client pauses for at least `pause`.
+    /// In an incremental session the response contains only partitions with something new. The client pauses
+    /// for at least `pause`.
     fn respond(mut self, session: &SessionContext, mut fetched: Vec<Fetched>, pause: Duration) -> Response {
         if matches!(session, SessionContext::Incremental(..)) {
             fetched.retain(Fetched::is_new);

@@ -1,7 +1,9 @@
-//! FindCoordinator (key 10), v0-6. Returns the broker that coordinates a group, a transactional id or a share partition.
+//! FindCoordinator (key 10), v0-6. Returns the broker that coordinates a group, a transactional id or a share
+//! partition.
 //!
 //! - v1 key types; v4 many keys in one request, each with its own error; v6 share keys.
-//! - The first request creates the topic of the coordinator, and its response waits for that: a retry would take clients longer.
+//! - The first request creates the topic of the coordinator, and its response waits for that: a retry would
+//!   take clients longer.
 //! - Only brokers look up share coordinators: that needs the permission ClusterAction.
 //! - As in Kafka, an empty group id is accepted.
 

@@ -1,9 +1,10 @@
 //! A file for each Kafka API or for a few that belong together, and a line for each API in [`REGISTRY`].
 //!
-//! Handlers keep no state between requests: fetch sessions, partitions and metadata are in `broker/` and below. The one exception:
-//! each connection keeps the refused batches of its idempotent producers ([`dispatch::refused_batches`]). A handler takes one decoded
-//! request and returns its response immediately or later ([`MaybeFuture`](ketcd_base::types::MaybeFuture)). It never blocks, and never waits for
-//! etcd while later requests of the connection wait for it.
+//! Handlers keep no state between requests: fetch sessions, partitions and metadata are in `broker/` and
+//! below. The one exception: each connection keeps the refused batches of its idempotent producers
+//! ([`dispatch::refused_batches`]). A handler takes one decoded request and returns its response immediately
+//! or later ([`MaybeFuture`](ketcd_base::types::MaybeFuture)). It never blocks, and never waits for etcd
+//! while later requests of the connection wait for it.
 //!
 //! Read first: [`dispatch::endpoint`], then one handler, e.g. [`describe_cluster`].
 #![cfg(unix)]
@@ -87,8 +88,8 @@ use ketcd_protocol::messages::transactions::{
     WriteTxnMarkers,
 };
 
-/// Every API that is served, sorted by key. ApiVersions, dispatch, metrics and the compatibility page read it: APIs that
-/// are not in the list are not advertised.
+/// Every API that is served, sorted by key. ApiVersions, dispatch, metrics and the compatibility page read
+/// it: APIs that are not in the list are not advertised.
 pub static REGISTRY: &[ApiEntry] = &[
     endpoint::<ProduceRequest>(),
     endpoint::<FetchRequest>(),

@@ -1,5 +1,5 @@
-//! ListConfigResources (key 74), v0-1. Lists resources that have a configuration (KIP-1142). v0: client metrics only. v1: the requested
-//! types, or all.
+//! ListConfigResources (key 74), v0-1. Lists resources that have a configuration (KIP-1142). v0: client
+//! metrics only. v1: the requested types, or all.
 //!
 //! - Topics and brokers are always listed, groups only if they have their own configuration.
 //! - Broker loggers (8) and client metrics (16) are not supported: none are listed.

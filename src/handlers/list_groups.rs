@@ -1,5 +1,5 @@
-//! ListGroups (key 16), v0-5. Lists the groups that this broker coordinates. v4+: filter by state. v5+: filter by type. Both filters ignore
-//! case, and unknown words match nothing.
+//! ListGroups (key 16), v0-5. Lists the groups that this broker coordinates. v4+: filter by state. v5+:
+//! filter by type. Both filters ignore case, and unknown words match nothing.
 
 use std::collections::BTreeSet;
 

@@ -1,7 +1,8 @@
-//! ListOffsets (key 2), v1-11. Returns offsets by timestamp, and special ones such as the earliest and the latest.
+//! ListOffsets (key 2), v1-11. Returns offsets by timestamp, and special ones such as the earliest and the
+//! latest.
 //!
-//! - timestamp -1 latest (the high watermark, or the last stable offset for `read_committed`), -2 earliest, -3 offset of the
-//!   largest timestamp (v7+, KIP-734), -4 earliest local (v8+).
+//! - timestamp -1 latest (the high watermark, or the last stable offset for `read_committed`), -2 earliest,
+//!   -3 offset of the largest timestamp (v7+, KIP-734), -4 earliest local (v8+).
 //! - -5 the last offset in the bucket (v9+), -6 the one after it (v11+); -1 if the bucket has no record.
 //! - v4+ leader epochs are checked.
 
@@ -25,8 +26,8 @@ use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::{NONE, leader_epoch};
 
-/// How long the response waits for partitions whose role has not begun, e.g. because the log is being recovered. Shared with
-/// OffsetForLeaderEpoch and DeleteRecords.
+/// How long the response waits for partitions whose role has not begun, e.g. because the log is being
+/// recovered. Shared with OffsetForLeaderEpoch and DeleteRecords.
 pub const ROLE_TIMEOUT: Duration = Duration::from_secs(1);
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -130,7 +131,8 @@ async fn after_last_copied(partition: &Partition, records: u32) -> Result<Listed
     Ok(last.map(|last| at(partition, last.advance(records))).unwrap_or_default())
 }
 
-/// `None` if the topic is not tiered. A new leader waits only briefly, because later requests of the connection wait too (rule R5).
+/// `None` if the topic is not tiered. A new leader waits only briefly, because later requests of the
+/// connection wait too (rule R5).
 async fn manifest_of(partition: &Partition) -> Result<Option<Arc<Manifest>>, ApiError> {
     let Some(tier) = partition.tier_leader()? else { return Ok(None) };
     let loaded =

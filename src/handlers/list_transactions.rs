@@ -1,7 +1,8 @@
-//! ListTransactions (key 66), v0-2, and DescribeTransactions (key 65), v0: the transactional ids that this broker coordinates, and their
-//! state (KIP-664).
+//! ListTransactions (key 66), v0-2, and DescribeTransactions (key 65), v0: the transactional ids that this
+//! broker coordinates, and their state (KIP-664).
 //!
-//! Filters of the list: states and producer ids; v1+ transactions that are open for longer than a duration; v2+ a pattern of transactional ids (KIP-1152).
+//! Filters of the list: states and producer ids; v1+ transactions that are open for longer than a duration;
+//! v2+ a pattern of transactional ids (KIP-1152).
 
 use std::collections::BTreeSet;
 

@@ -1,12 +1,15 @@
-//! Metadata (key 3), v0-13. Returns brokers, topics, partitions and their leaders. It is the most frequent request of clients.
+//! Metadata (key 3), v0-13. Returns brokers, topics, partitions and their leaders. It is the most frequent
+//! request of clients.
 //!
-//! - v0: no topics named means all; v1+: null means all, an empty list none. v4 `allow_auto_topic_creation`, v7 leader epochs, v8
-//!   authorized operations, v10 topic ids (KIP-516), v13 top-level error (KIP-1102).
-//! - The response waits up to 100 ms while the leader of a requested partition is dead and its successor is being elected. It lists a dead
-//!   broker for some seconds: see `broker::election::suspected`.
-//! - A broker that has lost etcd names the leaders that other brokers know: see [`ketcd_replication::deposed`].
-//! - A topic that does not exist is created if the client and `auto.create.topics.enable` allow it, and the response waits for that. The
-//!   number of new topics is limited ([`ketcd_broker::admin::auto_create`]): the others are unknown until the client asks again.
+//! - v0: no topics named means all; v1+: null means all, an empty list none. v4 `allow_auto_topic_creation`,
+//!   v7 leader epochs, v8 authorized operations, v10 topic ids (KIP-516), v13 top-level error (KIP-1102).
+//! - The response waits up to 100 ms while the leader of a requested partition is dead and its successor is
+//!   being elected. It lists a dead broker for some seconds: see `broker::election::suspected`.
+//! - A broker that has lost etcd names the leaders that other brokers know: see
+//!   [`ketcd_replication::deposed`].
+//! - A topic that does not exist is created if the client and `auto.create.topics.enable` allow it, and the
+//!   response waits for that. The number of new topics is limited ([`ketcd_broker::admin::auto_create`]): the
+//!   others are unknown until the client asks again.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -84,7 +87,8 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
     }))
 }
 
-/// The frame around a body, which other responses may share. From v3 on a body begins with the throttle time, which is this client's own.
+/// The frame around a body, which other responses may share. From v3 on a body begins with the throttle time,
+/// which is this client's own.
 fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<Response, CloseReason> {
     let CachedMetadata { mut body, errors } = encoded?;
     errors.iter().for_each(|code| metrics::request_error(MetadataRequest::KEY, *code));
@@ -161,7 +165,8 @@ impl Query<'_> {
         Ok(())
     }
 
-    /// Returns the names of the topics to create: each once, and only as many as may be created now. Invalid names are left out.
+    /// Returns the names of the topics to create: each once, and only as many as may be created now. Invalid
+    /// names are left out.
     fn missing_topics(&self) -> BTreeSet<String> {
         let named = self.request.topics.iter().flatten().filter_map(|topic| topic.name.as_ref());
         let is_missing = |name: &&str| {

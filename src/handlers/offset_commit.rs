@@ -1,8 +1,10 @@
 //! OffsetCommit (key 8), v2-10. Stores the offsets that a group, or a consumer without a group, has reached.
 //!
 //! - v2-4: the client sets how long they are kept (KIP-211 removed that).
-//! - v6+: leader epochs (rule C5). v7+: static members are fenced. v9+: member epochs, and STALE_MEMBER_EPOCH (KIP-848).
-//! - v10+: topic ids, so that a commit for a deleted topic is refused and does not count for a new one of the same name.
+//! - v6+: leader epochs (rule C5). v7+: static members are fenced. v9+: member epochs, and STALE_MEMBER_EPOCH
+//!   (KIP-848).
+//! - v10+: topic ids, so that a commit for a deleted topic is refused and does not count for a new one of the
+//!   same name.
 //! - Partitions that do not exist get an error each, and are not sent to the coordinator.
 
 use ketcd_base::types::MaybeFuture;
@@ -39,9 +41,9 @@ impl Api for OffsetCommit {
     }
 }
 
-/// Removes partitions that do not exist, or that the client may not read, from a request, and completes its topics. Returns the response
-/// with the errors of the removed ones; those of a topic that does not exist have the error `unknown`. If the client is not `allowed` to
-/// commit for the group, all are removed.
+/// Removes partitions that do not exist, or that the client may not read, from a request, and completes its
+/// topics. Returns the response with the errors of the removed ones; those of a topic that does not exist
+/// have the error `unknown`. If the client is not `allowed` to commit for the group, all are removed.
 pub fn take_refused(
     image: &ClusterImage,
     access: &Access,

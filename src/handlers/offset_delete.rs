@@ -1,4 +1,5 @@
-//! OffsetDelete (key 47), v0. Deletes committed offsets of a group, unless a member still subscribes to their topic (KIP-496).
+//! OffsetDelete (key 47), v0. Deletes committed offsets of a group, unless a member still subscribes to their
+//! topic (KIP-496).
 //!
 //! - Partitions that do not exist get an error each. An error of the group is the top-level error.
 
@@ -37,7 +38,8 @@ impl Api for OffsetDelete {
     }
 }
 
-/// Removes partitions that do not exist, or that the client may not read. Returns the topics of the response, with the errors of the removed ones.
+/// Removes partitions that do not exist, or that the client may not read. Returns the topics of the response,
+/// with the errors of the removed ones.
 fn take_refused(
     image: &ClusterImage,
     access: &Access,

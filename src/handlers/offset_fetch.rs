@@ -1,7 +1,9 @@
 //! OffsetFetch (key 9), v1-10. Returns the committed offsets of one group (v1-7) or of many (v8+).
 //!
-//! - v2+: null topics request all committed offsets, and an error of the group is returned once. In v1 each partition repeats it.
-//! - v7+: offsets that a transaction may still change are left out if the client requires stable ones (KIP-447).
+//! - v2+: null topics request all committed offsets, and an error of the group is returned once. In v1 each
+//!   partition repeats it.
+//! - v7+: offsets that a transaction may still change are left out if the client requires stable ones
+//!   (KIP-447).
 //! - v9+: a member of the new protocol is fenced by its epoch (KIP-848). v10+: topic ids.
 //! - A partition without a committed offset, or one that does not exist, has offset -1 and no error.
 
@@ -45,17 +47,19 @@ impl Api for OffsetFetchRequest {
     }
 }
 
-/// The error of each requested partition, beside that of its group. Kafka lists none from v2 on, which two clients get wrong while
-/// a coordinator moves.
+/// The error of each requested partition, beside that of its group. Kafka lists none from v2 on, which two
+/// clients get wrong while a coordinator moves.
 const fn error_of_partitions(of_group: ErrorCode, version: i16, is_librdkafka: bool) -> Option<ErrorCode> {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     match of_group {
         _ if version < GROUP_ERRORS => Some(of_group),
-        // librdkafka asks the new coordinator only for partitions with this error (its issue 5586). With it, sarama would stay at the old one.
+        // librdkafka asks the new coordinator only for partitions with this error (its issue 5586). With it,
+        // sarama would stay at the old one.
         NotCoordinator | CoordinatorNotAvailable | CoordinatorLoadInProgress if is_librdkafka => {
             Some(ErrorCode::UnstableOffsetCommit)
         }
-        // aiokafka resets the offset of a partition that is missing, and asks again only after these two errors.
+        // aiokafka resets the offset of a partition that is missing, and asks again only after these two
+        // errors.
         NotCoordinator | CoordinatorNotAvailable => Some(NotCoordinator),
         CoordinatorLoadInProgress => Some(of_group),
         _ => None,

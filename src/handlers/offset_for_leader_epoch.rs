@@ -1,4 +1,5 @@
-//! OffsetForLeaderEpoch (key 23), v2-4. Returns where a leader epoch ends in the log, so that consumers detect a truncation (KIP-320).
+//! OffsetForLeaderEpoch (key 23), v2-4. Returns where a leader epoch ends in the log, so that consumers
+//! detect a truncation (KIP-320).
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::offset_for_leader_epoch_request::OffsetForLeaderPartition;

@@ -1,6 +1,8 @@
-//! AlterPartitionReassignments (key 45), v0-1, and ListPartitionReassignments (key 46), v0 (KIP-455). Any broker handles them.
+//! AlterPartitionReassignments (key 45), v0-1, and ListPartitionReassignments (key 46), v0 (KIP-455). Any
+//! broker handles them.
 //!
-//! - A null list of replicas cancels a reassignment. v1 can forbid changes of the replication factor (KIP-860).
+//! - A null list of replicas cancels a reassignment. v1 can forbid changes of the replication factor
+//!   (KIP-860).
 //! - The response confirms that a reassignment has started; the controller completes it.
 //! - Partitions that do not exist or are not being reassigned are not listed, without an error, as in Kafka.
 

@@ -2,7 +2,8 @@
 //!
 //! The tokens of clients that sent SaslHandshake v0 have no header: such a frame is the token.
 //!
-//! After a failure the response is delayed, and the connection is closed. Clients get one text for an unknown user and a wrong password.
+//! After a failure the response is delayed, and the connection is closed. Clients get one text for an unknown
+//! user and a wrong password.
 
 use std::error::Error;
 use std::sync::{Arc, LazyLock};
@@ -30,8 +31,8 @@ use super::dispatch::wire::text;
 /// Hides which users exist ([`ketcd_security::sasl::scram::Verifier::of_unknown_user`]).
 static PROCESS_KEY: LazyLock<Uuid> = LazyLock::new(random::uuid);
 
-/// Limits the passwords that are checked at the same time to half of the cores: a check takes a core for milliseconds, and
-/// clients need no authentication for it.
+/// Limits the passwords that are checked at the same time to half of the cores: a check takes a core for
+/// milliseconds, and clients need no authentication for it.
 static CHECKS: LazyLock<Arc<Semaphore>> = LazyLock::new(|| {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     Arc::new(Semaphore::new((cores / 2).max(1)))
@@ -139,8 +140,8 @@ pub async fn has_password(broker: &Broker, sasl: Option<&SaslConfig>, user: &str
     accepts(Arc::clone(&CHECKS), verifier, hash, password).await
 }
 
-/// Checks a password on another thread, once `checks` has a permit. Without one, the check waits here and not in the queue of that thread,
-/// so that it is dropped with its connection.
+/// Checks a password on another thread, once `checks` has a permit. Without one, the check waits here and not
+/// in the queue of that thread, so that it is dropped with its connection.
 async fn accepts(checks: Arc<Semaphore>, verifier: Verifier, hash: Hash, password: Secret) -> bool {
     let Ok(permit) = checks.acquire_owned().await else { return false };
     let check = move || {

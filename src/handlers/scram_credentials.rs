@@ -1,5 +1,5 @@
-//! AlterUserScramCredentials (key 51) and DescribeUserScramCredentials (key 50), both v0 (KIP-554). The client sends the salted password, of
-//! which only a verifier is stored.
+//! AlterUserScramCredentials (key 51) and DescribeUserScramCredentials (key 50), both v0 (KIP-554). The
+//! client sends the salted password, of which only a verifier is stored.
 
 use std::collections::{BTreeMap, BTreeSet};
 

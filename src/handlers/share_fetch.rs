@@ -1,7 +1,9 @@
-//! ShareFetch (key 78) and ShareAcknowledge (key 79), v1-2. A member of a share group acquires records, and acknowledges them.
+//! ShareFetch (key 78) and ShareAcknowledge (key 79), v1-2. A member of a share group acquires records, and
+//! acknowledges them.
 //!
 //! - v2: a strict limit of records (KIP-1206), and locks that are renewed (KIP-1222).
-//! - A fetch may carry acknowledgements. Its records are slices of mapped segments, and count for the quota of consumers.
+//! - A fetch may carry acknowledgements. Its records are slices of mapped segments, and count for the quota
+//!   of consumers.
 //! - The member needs the permission to read the group and each topic.
 
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! ShareGroupHeartbeat (key 76), v1. Members of a share group use this one request to join, stay in the group and leave.
+//! ShareGroupHeartbeat (key 76), v1. Members of a share group use this one request to join, stay in the group
+//! and leave.
 
 use ketcd_base::types::MaybeFuture;
 use ketcd_protocol::messages::consumer_group::ConsumerGroupHeartbeatResponse;

@@ -1,7 +1,8 @@
-//! DescribeShareGroupOffsets (key 90), v0-1; AlterShareGroupOffsets (key 91), v0; DeleteShareGroupOffsets (key 92), v0. The group coordinator
-//! answers them, and asks the share coordinators.
+//! DescribeShareGroupOffsets (key 90), v0-1; AlterShareGroupOffsets (key 91), v0; DeleteShareGroupOffsets
+//! (key 92), v0. The group coordinator answers them, and asks the share coordinators.
 //!
-//! - DescribeShareGroupOffsets v1 has the lag (KIP-1226). A partition that the group has not read has -1 for both, without an error.
+//! - DescribeShareGroupOffsets v1 has the lag (KIP-1226). A partition that the group has not read has -1 for
+//!   both, without an error.
 //! - Only a group without members can be changed. An alteration creates the group if there is none.
 
 use std::collections::BTreeSet;

@@ -1,5 +1,6 @@
-//! InitializeShareGroupState (key 83), v0; ReadShareGroupState (84), v0; WriteShareGroupState (85), v0-1; DeleteShareGroupState (86), v0;
-//! ReadShareGroupStateSummary (87), v0-1. Brokers send them to the share coordinator, so quotas do not apply to them.
+//! InitializeShareGroupState (key 83), v0; ReadShareGroupState (84), v0; WriteShareGroupState (85), v0-1;
+//! DeleteShareGroupState (86), v0; ReadShareGroupStateSummary (87), v0-1. Brokers send them to the share
+//! coordinator, so quotas do not apply to them.
 //!
 //! v1 contains the number of finished records (KIP-1226). The coordinator counts them itself.
 

@@ -1,14 +1,16 @@
-//! The requests of a producer's transactions: InitProducerId (key 22), v0-5; AddPartitionsToTxn (key 24), v0-5; AddOffsetsToTxn (key 25),
-//! v0-4; EndTxn (key 26), v0-5.
+//! The requests of a producer's transactions: InitProducerId (key 22), v0-5; AddPartitionsToTxn (key 24),
+//! v0-5; AddOffsetsToTxn (key 25), v0-4; EndTxn (key 26), v0-5.
 //!
-//! - InitProducerId: assigns an id to an idempotent producer, from a block that was reserved in etcd in advance, and id and epoch to a
-//!   transactional one. The coordinator fences earlier instances and aborts their transaction. v3+: a transactional producer that continues
-//!   after an error sends the id and epoch that it had (KIP-360).
-//! - AddPartitionsToTxn v0-3: a producer sends one transaction. If a partition does not exist or belongs to an internal topic, none is added.
-//! - AddPartitionsToTxn v4+: brokers send it, for many transactions, before the first batch of a transaction in a partition (KIP-890).
-//!   `verify_only`: the transaction must have the partitions already.
-//! - EndTxn: the response is sent when the decision is stored; the markers follow. v5+: the producer gets another epoch for its next
-//!   transaction (KIP-890).
+//! - InitProducerId: assigns an id to an idempotent producer, from a block that was reserved in etcd in
+//!   advance, and id and epoch to a transactional one. The coordinator fences earlier instances and aborts
+//!   their transaction. v3+: a transactional producer that continues after an error sends the id and epoch
+//!   that it had (KIP-360).
+//! - AddPartitionsToTxn v0-3: a producer sends one transaction. If a partition does not exist or belongs to
+//!   an internal topic, none is added.
+//! - AddPartitionsToTxn v4+: brokers send it, for many transactions, before the first batch of a transaction
+//!   in a partition (KIP-890). `verify_only`: the transaction must have the partitions already.
+//! - EndTxn: the response is sent when the decision is stored; the markers follow. v5+: the producer gets
+//!   another epoch for its next transaction (KIP-890).
 
 use futures_util::future::join_all;
 use ketcd_base::types::{MaybeFuture, Producer, ProducerId};
@@ -132,7 +134,8 @@ async fn add(
     };
     let cause = |topic: &str, index| {
         let exists = || image.topic(topic).is_some_and(|topic| topic.partition(index).is_some());
-        // Offsets are added by AddOffsetsToTxn and by brokers. EndTxn would write markers into the logs of the coordinators.
+        // Offsets are added by AddOffsetsToTxn and by brokers. EndTxn would write markers into the logs of
+        // the coordinators.
         let is_of_client = version < BETWEEN_BROKERS;
         if is_of_client && let Err(code) = check(topic) {
             Some(code)
@@ -204,7 +207,8 @@ const fn known_error(code: ErrorCode, version: i16, first: i16) -> ErrorCode {
     }
 }
 
-/// The error for this version of a request. Before version `first`, clients do not know TRANSACTION_ABORTABLE (KIP-890).
+/// The error for this version of a request. Before version `first`, clients do not know TRANSACTION_ABORTABLE
+/// (KIP-890).
 pub const fn known_abortable(code: ErrorCode, version: i16, first: i16) -> ErrorCode {
     match code {
         ErrorCode::TransactionAbortable if version < first => ErrorCode::InvalidTxnState,
@@ -226,7 +230,8 @@ async fn fresh_producer_id(broker: &Broker) -> Result<ProducerId, ErrorCode> {
     })
 }
 
-/// Sends a request to the coordinator: without a fresh producer id, and again with one if the coordinator needs it.
+/// Sends a request to the coordinator: without a fresh producer id, and again with one if the coordinator
+/// needs it.
 async fn ended<F>(broker: &Broker, ask: impl Fn(Option<ProducerId>) -> F) -> Result<Producer, ErrorCode>
 where
     F: Future<Output = Result<Ended, ErrorCode>>,

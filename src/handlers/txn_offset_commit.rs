@@ -1,4 +1,5 @@
-//! TxnOffsetCommit (key 28), v0-6. Commits the offsets of a group as part of a transaction: they count when it is committed.
+//! TxnOffsetCommit (key 28), v0-6. Commits the offsets of a group as part of a transaction: they count when
+//! it is committed.
 //!
 //! - v3+: member and generation are checked (KIP-447).
 //! - v5+: the request adds the group to the transaction, without AddOffsetsToTxn before it (KIP-890).
@@ -81,7 +82,8 @@ async fn commit_in_transaction(
     }
 }
 
-/// The error for clients, which do not expect every error of the transaction coordinator here (`GroupCoordinatorService`).
+/// The error for clients, which do not expect every error of the transaction coordinator here
+/// (`GroupCoordinatorService`).
 const fn known_to_clients(code: ErrorCode) -> ErrorCode {
     match code {
         ErrorCode::ProducerFenced => ErrorCode::InvalidProducerEpoch,

@@ -1,4 +1,5 @@
-//! UnregisterBroker (key 64), v0. Removes a broker that will not return, so that it is no longer listed as fenced.
+//! UnregisterBroker (key 64), v0. Removes a broker that will not return, so that it is no longer listed as
+//! fenced.
 //!
 //! - A live broker is refused: it would register again immediately. Its replicas must be reassigned first.
 

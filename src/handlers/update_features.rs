@@ -1,6 +1,8 @@
-//! UpdateFeatures (key 57), v0-2. Finalizes levels of features for the whole cluster (KIP-584, KIP-778). Any broker accepts it.
+//! UpdateFeatures (key 57), v0-2. Finalizes levels of features for the whole cluster (KIP-584, KIP-778). Any
+//! broker accepts it.
 //!
-//! - All levels are finalized or none. An error in one of them is the error of the whole response, as in Kafka since 4.0 (KIP-1022).
+//! - All levels are finalized or none. An error in one of them is the error of the whole response, as in
+//!   Kafka since 4.0 (KIP-1022).
 //! - v0 only contains whether a downgrade is allowed.
 
 use std::collections::BTreeSet;

@@ -1,6 +1,8 @@
-//! WriteTxnMarkers (key 27), v1-2. A transaction coordinator ends transactions in partitions that this broker leads.
+//! WriteTxnMarkers (key 27), v1-2. A transaction coordinator ends transactions in partitions that this broker
+//! leads.
 //!
-//! v2 contains the transaction version (KIP-1228). Kafka's admin client also sends this request, to abort a transaction that hangs.
+//! v2 contains the transaction version (KIP-1228). Kafka's admin client also sends this request, to abort a
+//! transaction that hangs.
 
 use bytes::Bytes;
 use futures_util::future::join_all;

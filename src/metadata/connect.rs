@@ -111,7 +111,8 @@ impl Metadata {
         })
     }
 
-    /// Takes an automatic node id for a broker that has none, before it registers; the caller keeps it for all further starts.
+    /// Takes an automatic node id for a broker that has none, before it registers; the caller keeps it for
+    /// all further starts.
     pub fn choose_node_id(options: MetadataOptions) -> BoxFuture<'static, Result<BrokerId, MetadataError>> {
         Box::pin(async move {
             let mut wait = options.start_wait();

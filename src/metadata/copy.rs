@@ -1,9 +1,9 @@
-//! Reads a cluster's keys from an etcd, and writes a [`Backup`] into one: for backups, and to copy the metadata of a single broker from its
-//! embedded etcd to etcd servers.
+//! Reads a cluster's keys from an etcd, and writes a [`Backup`] into one: for backups, and to copy the
+//! metadata of a single broker from its embedded etcd to etcd servers.
 //!
-//! Revisions of the source mean nothing in the target: the cluster's record gets a new restore generation, after which brokers do not compare
-//! them. That record is written last. Until then there is no cluster, or brokers do not follow it ([`UNFINISHED`]), so an interrupted copy
-//! can be repeated.
+//! Revisions of the source mean nothing in the target: the cluster's record gets a new restore generation,
+//! after which brokers do not compare them. That record is written last. Until then there is no cluster, or
+//! brokers do not follow it ([`UNFINISHED`]), so an interrupted copy can be repeated.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -31,7 +31,8 @@ pub enum Purpose {
     Move,
     /// The target has lost its metadata. The backup may lack the last changes.
     Restore,
-    /// As [`Purpose::Restore`], but the target may have older metadata of the cluster, also with running brokers.
+    /// As [`Purpose::Restore`], but the target may have older metadata of the cluster, also with running
+    /// brokers.
     Replace,
 }
 
@@ -102,15 +103,16 @@ pub async fn read(from: &StoredCluster, now: Millis) -> Result<Backup, MetadataE
     Ok(backup)
 }
 
-/// Writes the metadata of a cluster into `to`. Changes nothing if the target has another cluster, or already this one, unless the purpose
-/// is [`Purpose::Replace`]. Restarts an interrupted copy.
+/// Writes the metadata of a cluster into `to`. Changes nothing if the target has another cluster, or already
+/// this one, unless the purpose is [`Purpose::Replace`]. Restarts an interrupted copy.
 ///
 /// Errors: [`MetadataError::AlreadyExists`]; [`MetadataError::SharedWithKubernetes`]; errors of the target.
 pub async fn write(to: &StoredCluster, backup: &Backup, purpose: Purpose) -> Result<Copied, MetadataError> {
     write_over(to, &TargetState::read(to).await?, backup, purpose).await
 }
 
-/// Whether [`write_over`] would write; `false` if the target keeps the cluster that it has. Errors: as [`write()`].
+/// Whether [`write_over`] would write; `false` if the target keeps the cluster that it has. Errors: as
+/// [`write()`].
 pub async fn admits(
     to: &StoredCluster,
     present: &TargetState,
@@ -139,7 +141,8 @@ pub async fn admits(
     }
 }
 
-/// Fails if the target refuses changes. etcd checks permissions and its quota also for this transaction, whose guard never holds.
+/// Fails if the target refuses changes. etcd checks permissions and its quota also for this transaction,
+/// whose guard never holds.
 pub async fn check_writable(to: &StoredCluster) -> Result<(), MetadataError> {
     let key = to.keys.bytes(&Key::Cluster);
     match to.submit(guarded(&Guard::CreatedAt(key.clone(), i64::MAX)).put(key, Vec::new())).await {
@@ -148,7 +151,8 @@ pub async fn check_writable(to: &StoredCluster) -> Result<(), MetadataError> {
     }
 }
 
-/// As [`write()`], after an operator has seen how the backup differs from `present`. Brokers then override none of these values ([`held`]).
+/// As [`write()`], after an operator has seen how the backup differs from `present`. Brokers then override
+/// none of these values ([`held`]).
 pub async fn write_over(
     to: &StoredCluster,
     present: &TargetState,
@@ -198,7 +202,8 @@ pub async fn write_over(
 
 /// Accepts the metadata in an etcd that was restored from a backup, although brokers have seen later changes.
 ///
-/// Errors: [`MetadataError::NotFound`] if there is no cluster; [`MetadataError::BeingReplaced`]; errors of the target.
+/// Errors: [`MetadataError::NotFound`] if there is no cluster; [`MetadataError::BeingReplaced`]; errors of
+/// the target.
 pub async fn accept(to: &StoredCluster, present: &TargetState) -> Result<(), MetadataError> {
     let Some((cluster, bytes)) = &present.cluster else {
         return Err(MetadataError::NotFound { what: format!("a cluster under {}", to.keys.prefix()) });
@@ -229,7 +234,8 @@ impl Metadata {
 }
 
 impl StoredCluster {
-    /// Replaces all keys that a backup contains, except the cluster's record. Returns the revision of the last change.
+    /// Replaces all keys that a backup contains, except the cluster's record. Returns the revision of the
+    /// last change.
     async fn write_keys(&self, backup: &Backup, guard: &Guard) -> Result<i64, MetadataError> {
         let present = load(&self.connector, &self.keys).await?;
         let puts: Vec<(Vec<u8>, Vec<u8>)> = backup

@@ -8,8 +8,9 @@ use ketcd_base::types::BrokerId;
 use super::keys::{Levels, ValueError};
 
 /// What an operator can do if etcd has older metadata than a broker.
-pub const RESTORE_HINT: &str = "`ketcd meta restore DIR --replace` brings the newer metadata back from the first log directories of the \
-brokers. `ketcd meta restore --accept` goes on with the older, as etcd.accept.rollback=true does";
+pub const RESTORE_HINT: &str = "`ketcd meta restore DIR --replace` brings the newer metadata back from the \
+    first log directories of the brokers. `ketcd meta restore --accept` goes on with the older, as \
+    etcd.accept.rollback=true does";
 
 /// Why a metadata operation failed. Retriable ones: see [`MetadataError::retriable`].
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -24,7 +25,8 @@ pub enum MetadataError {
     },
     /// The write was sent but its response was lost: it may have taken effect, or may still do so.
     #[error(
-        "{what}: etcd did not respond in time ({why}); the change may or may not take effect, check before retrying"
+        "{what}: etcd did not respond in time ({why}); the change may or may not take effect, check before \
+         retrying"
     )]
     UnknownOutcome {
         /// The operation.
@@ -78,9 +80,9 @@ pub enum MetadataError {
     },
     /// etcd's NOSPACE alarm: it accepts neither puts nor leases.
     #[error(
-        "etcd is out of space and refuses writes; run `etcdctl compact $(etcdctl endpoint status -w json | grep -o '\"revision\":[0-9]*' | \
-         grep -o '[0-9]*')`, `etcdctl defrag` for each member (the leader last, after `etcdctl move-leader`), `etcdctl alarm disarm`, or raise \
-         --quota-backend-bytes"
+        "etcd is out of space and refuses writes; run `etcdctl compact $(etcdctl endpoint status -w json | \
+         grep -o '\"revision\":[0-9]*' | grep -o '[0-9]*')`, `etcdctl defrag` for each member (the leader \
+         last, after `etcdctl move-leader`), `etcdctl alarm disarm`, or raise --quota-backend-bytes"
     )]
     NoSpace,
     /// etcd refused the credentials, or the user lacks the permission.
@@ -92,7 +94,11 @@ pub enum MetadataError {
         why: String,
     },
     /// The write succeeded, but this broker's image does not contain it yet.
-    #[error("the change is made (revision {revision}), but this broker has not seen it within {:.1} s; check before retrying", waited.as_secs_f64())]
+    #[error(
+        "the change is made (revision {revision}), but this broker has not seen it within {:.1} s; check \
+         before retrying",
+        waited.as_secs_f64()
+    )]
     NotYetVisible {
         /// The write's revision.
         revision: i64,
@@ -111,8 +117,9 @@ pub enum MetadataError {
     NotController,
     /// Another process is registered under this node id.
     #[error(
-        "node.id {id} is in use by {host}. Give the newer of the two brokers another node.id and new log directories. Keep its present \
-         ones: if it has served clients, they have records that no other broker has"
+        "node.id {id} is in use by {host}. Give the newer of the two brokers another node.id and new log \
+         directories. Keep its present ones: if it has served clients, they have records that no other \
+         broker has"
     )]
     DuplicateNodeId {
         id: BrokerId,
@@ -121,9 +128,10 @@ pub enum MetadataError {
     },
     /// The cluster id in etcd differs from the one on this node's disks.
     #[error(
-        "etcd {}, but this broker belongs to cluster {expected}. Check etcd.endpoints and cluster.name. If etcd has lost its data, leave \
-         running brokers running, and restore it with `ketcd meta restore DIR`: see docs/disaster-recovery.md#etcd-is-lost. If you have just \
-         run `ketcd adopt`, run `ketcd meta copy`. A new cluster needs other log directories",
+        "etcd {}, but this broker belongs to cluster {expected}. Check etcd.endpoints and cluster.name. If \
+         etcd has lost its data, leave running brokers running, and restore it with `ketcd meta restore \
+         DIR`: see docs/disaster-recovery.md#etcd-is-lost. If you have just run `ketcd adopt`, run `ketcd \
+         meta copy`. A new cluster needs other log directories",
         if found == "none" { "has no cluster of this name".to_owned() } else { format!("holds cluster {found}") }
     )]
     ClusterIdMismatch {
@@ -134,7 +142,8 @@ pub enum MetadataError {
     },
     /// etcd's revision is lower than one that this node has seen.
     #[error(
-        "etcd is at revision {now}, this node has seen {seen}: it was restored from a backup, or is another etcd. Check etcd.endpoints. {}",
+        "etcd is at revision {now}, this node has seen {seen}: it was restored from a backup, or is another \
+         etcd. Check etcd.endpoints. {}",
         RESTORE_HINT
     )]
     RolledBack {
@@ -151,30 +160,33 @@ pub enum MetadataError {
     },
     /// etcd has a part of one backup and a part of the metadata that it replaces.
     #[error(
-        "`ketcd meta restore --replace` is replacing the metadata in etcd; if it was interrupted, run it again"
+        "`ketcd meta restore --replace` is replacing the metadata in etcd; if it was interrupted, run \
+         it again"
     )]
     BeingReplaced,
     /// Another broker has seen changes that etcd lacks.
     #[error(
-        "another broker refuses this etcd, which lacks changes that it has seen: `ketcd meta restore DIR --replace` with the directories of all \
-         brokers brings the newer metadata back, and `ketcd meta restore --accept` goes on without it"
+        "another broker refuses this etcd, which lacks changes that it has seen: `ketcd meta restore DIR \
+         --replace` with the directories of all brokers brings the newer metadata back, and `ketcd meta \
+         restore --accept` goes on without it"
     )]
     RefusedByOther,
     /// A new cluster would take clients' records in the place of one that can be restored.
     #[error(
-        "etcd and the disks are empty, but {url} has the cluster {cluster_id}: `ketcd meta restore {url}` brings it back; to begin a new \
-         cluster instead, set remote.storage.url to an empty bucket or prefix"
+        "etcd and the disks are empty, but {url} has the cluster {cluster_id}: `ketcd meta restore {url}` \
+         brings it back; to begin a new cluster instead, set remote.storage.url to an empty bucket or prefix"
     )]
     ClusterInBucket { url: String, cluster_id: String },
     /// This etcd belongs to a Kubernetes control plane.
     #[error(
-        "this etcd holds a Kubernetes control plane (/registry/ keys); use another etcd, or force it with etcd.allow.kubernetes=true"
+        "this etcd holds a Kubernetes control plane (/registry/ keys); use another etcd, or force it with \
+         etcd.allow.kubernetes=true"
     )]
     SharedWithKubernetes,
     /// The cluster uses a feature at a level that this version does not support.
     #[error(
-        "the cluster is at level {finalized} of {feature}, this version supports {supported}: start a version that supports it, or \
-         downgrade the feature first with `ketcd cluster features`"
+        "the cluster is at level {finalized} of {feature}, this version supports {supported}: start a \
+         version that supports it, or downgrade the feature first with `ketcd cluster features`"
     )]
     UnsupportedFeature {
         feature: String,

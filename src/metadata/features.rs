@@ -1,13 +1,14 @@
-//! Features (KIP-584): each has levels, and one level is finalized for the whole cluster. A higher level allows forms of stored values and
-//! of requests between brokers that earlier versions cannot read.
+//! Features (KIP-584): each has levels, and one level is finalized for the whole cluster. A higher level
+//! allows forms of stored values and of requests between brokers that earlier versions cannot read.
 //!
-//! A registration contains the levels that its broker supports; the key `cluster` contains the finalized ones. A broker writes a newer form
-//! only if its level is finalized. So brokers of several versions can run in one cluster, and a broker can go back to its earlier version.
-//! A broker that does not support a finalized level cannot register. An operator finalizes a level when all brokers support it
+//! A registration contains the levels that its broker supports; the key `cluster` contains the finalized
+//! ones. A broker writes a newer form only if its level is finalized. So brokers of several versions can run
+//! in one cluster, and a broker can go back to its earlier version. A broker that does not support a
+//! finalized level cannot register. An operator finalizes a level when all brokers support it
 //! (UpdateFeatures).
 //!
-//! To add a feature, add a row to [`FEATURES`]. To add a level, raise `supported`, and call [`ClusterImage::check_level`] before the newer
-//! form is written.
+//! To add a feature, add a row to [`FEATURES`]. To add a level, raise `supported`, and call
+//! [`ClusterImage::check_level`] before the newer form is written.
 
 use std::collections::BTreeMap;
 
@@ -19,23 +20,27 @@ use super::image::{ClusterImage, ConfigEntity};
 use super::keys::ClusterValue;
 pub use super::keys::Levels;
 
-/// The feature for the forms of ketcd itself, like Kafka's `metadata.version`. Its level is the layout in the key `cluster`, which versions
-/// without features check too.
+/// The feature for the forms of ketcd itself, like Kafka's `metadata.version`. Its level is the layout in the
+/// key `cluster`, which versions without features check too.
 pub const KETCD_VERSION: &str = "ketcd.version";
-/// Kafka's feature for the protocol of transactions. Versions that do not know it have no transactions: as replicas, they do not note which
-/// records were aborted.
+/// Kafka's feature for the protocol of transactions. Versions that do not know it have no transactions: as
+/// replicas, they do not note which records were aborted.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
-/// Kafka's feature for share groups. Versions that do not know it skip their records, and do not serve their requests.
+/// Kafka's feature for share groups. Versions that do not know it skip their records, and do not serve their
+/// requests.
 pub const SHARE_VERSION: &str = "share.version";
 
-/// The feature for tiered storage. Versions that do not know it would take the records in the bucket for deleted.
+/// The feature for tiered storage. Versions that do not know it would take the records in the bucket for
+/// deleted.
 pub const TIERED_VERSION: &str = "tiered.version";
 
-/// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list them to each other
-/// (`ketcd.strays`), and a topic's value contains the first leader epoch of its partitions.
+/// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list
+/// them to each other (`ketcd.strays`), and a topic's value contains the first leader epoch of its
+/// partitions.
 pub const STRAY_LOGS: i16 = 2;
 
-/// From this level of [`SHARE_VERSION`] on, share groups have dead-letter topics, and the stored state of a record can be "archiving".
+/// From this level of [`SHARE_VERSION`] on, share groups have dead-letter topics, and the stored state of a
+/// record can be "archiving".
 pub const DEAD_LETTERS: i16 = 2;
 
 /// A feature that this version supports.
@@ -45,7 +50,8 @@ pub struct Feature {
     pub name: &'static str,
     /// What this version supports. A new cluster begins with the highest level.
     pub supported: Levels,
-    /// Levels that a broker supports if its registration does not name the feature: it runs an earlier version.
+    /// Levels that a broker supports if its registration does not name the feature: it runs an earlier
+    /// version.
     pub supported_before: Levels,
     /// The level of a cluster whose value does not name the feature: an earlier version created it.
     pub level_before: i16,
@@ -181,11 +187,12 @@ fn adopted_logs(image: &ClusterImage) -> Option<LevelConflict> {
     Some(LevelConflict::Final(why))
 }
 
-/// Finds the topic that the first transaction creates. The first version has level 1 only, and no transactions.
+/// Finds the topic that the first transaction creates. The first version has level 1 only, and no
+/// transactions.
 fn transactions(image: &ClusterImage) -> Option<LevelConflict> {
     image.topic("__transaction_state")?;
-    let why = "Transactions were used: a version without them returns the records of aborted ones to all consumers, and counts their \
-               offsets as committed.";
+    let why = "Transactions were used: a version without them returns the records of aborted ones to all \
+        consumers, and counts their offsets as committed.";
     Some(LevelConflict::Loss(why.to_owned()))
 }
 
@@ -284,7 +291,8 @@ pub fn check_update(image: &ClusterImage, update: &Update) -> Result<(), Invalid
         }
         _ => match (feature.objection)(image, *level) {
             Some(LevelConflict::Final(why)) => refused(why),
-            // Also at this level already: a downgrade is what an operator asks for before starting an earlier version.
+            // Also at this level already: a downgrade is what an operator asks for before starting an earlier
+            // version.
             Some(LevelConflict::Loss(why)) if *direction == Direction::Downgrade => {
                 refused(format!("{why} An unsafe downgrade accepts that (--unsafe)."))
             }
@@ -314,15 +322,16 @@ impl ClusterImage {
         self.brokers.values().find(|broker| !broker.features.contains_key(feature)).map(|broker| broker.id)
     }
 
-    /// Checks that [`KETCD_VERSION`] is finalized at `level` or above. Call it before writing `what`, which lower levels cannot read.
+    /// Checks that [`KETCD_VERSION`] is finalized at `level` or above. Call it before writing `what`, which
+    /// lower levels cannot read.
     pub fn check_level(&self, level: i16, what: &str) -> Result<(), MetadataError> {
         let now = find(KETCD_VERSION).map_or(0, |feature| self.level(feature));
         if now >= level {
             return Ok(());
         }
         let why = format!(
-            "the cluster is at level {now} of {KETCD_VERSION}, this needs {level}: when all brokers run this version, finalize it with \
-             `ketcd cluster features {KETCD_VERSION}={level}`"
+            "the cluster is at level {now} of {KETCD_VERSION}, this needs {level}: when all brokers run this \
+             version, finalize it with `ketcd cluster features {KETCD_VERSION}={level}`"
         );
         Err(MetadataError::Invalid { what: what.to_owned(), why })
     }

@@ -24,8 +24,8 @@ use super::session::SessionState;
 /// How long a graceful stop waits for the last audit entries.
 const AUDIT_FLUSH_TIMEOUT: Duration = Duration::from_secs(3);
 
-/// This broker's access to the cluster's metadata. Cheap to clone. Dropping all clones ends the threads but not the lease, like a
-/// crash of the process; [`Metadata::close`] ends both.
+/// This broker's access to the cluster's metadata. Cheap to clone. Dropping all clones ends the threads but
+/// not the lease, like a crash of the process; [`Metadata::close`] ends both.
 #[derive(Clone)]
 pub struct Metadata(pub(super) Arc<Inner>);
 
@@ -82,7 +82,8 @@ impl Metadata {
         self.0.context.session.is_fenced()
     }
 
-    /// Whether etcd was restored from a backup since this broker's last run. Records of partitions may then not know of its logs.
+    /// Whether etcd was restored from a backup since this broker's last run. Records of partitions may then
+    /// not know of its logs.
     pub fn is_after_restore(&self) -> bool {
         self.0.context.session.is_after_restore()
     }
@@ -119,18 +120,21 @@ impl Metadata {
         session.is_lost().then_some(epoch)
     }
 
-    /// Gives up the registration `epoch`: no renewal ends the fence any more. The broker registers again as soon as it can.
+    /// Gives up the registration `epoch`: no renewal ends the fence any more. The broker registers again as
+    /// soon as it can.
     pub fn resign(&self, epoch: BrokerEpoch, why: &str) {
         self.0.context.session.resign(epoch, why);
     }
 
-    /// Tests the link to etcd in the background, and gives up the registration if only small requests pass, as with a wrong MTU. The lease
-    /// would then be renewed for ever by a broker that can neither hand over nor follow the metadata.
+    /// Tests the link to etcd in the background, and gives up the registration if only small requests pass,
+    /// as with a wrong MTU. The lease would then be renewed for ever by a broker that can neither hand over
+    /// nor follow the metadata.
     pub fn resign_if_large_requests_fail(&self) {
         self.0.context.session.large_requests_doubted.notify_one();
     }
 
-    /// Broker epochs of this process's registrations. The log directories store a marker for each, which proves that no data was lost.
+    /// Broker epochs of this process's registrations. The log directories store a marker for each, which
+    /// proves that no data was lost.
     pub fn registrations(&self) -> watch::Receiver<BrokerEpoch> {
         self.0.context.session.registrations()
     }
@@ -163,14 +167,14 @@ impl Metadata {
         self.run(async move { context.catch_up().await }).await?
     }
 
-    /// Prevents another registration if the session ends from now on. Call it when the broker no longer serves requests, so that no
-    /// new broker epoch is registered while the logs are closed.
+    /// Prevents another registration if the session ends from now on. Call it when the broker no longer
+    /// serves requests, so that no new broker epoch is registered while the logs are closed.
     pub fn end_with_registration(&self) {
         self.0.context.session.end_with_registration();
     }
 
-    /// Logs a change, and queues it for the audit trail. `who`: the client that requested the change, by its principal, client id or address.
-    /// `revision` is 0 if unknown.
+    /// Logs a change, and queues it for the audit trail. `who`: the client that requested the change, by its
+    /// principal, client id or address. `revision` is 0 if unknown.
     pub fn audit(&self, who: &str, what: &str, revision: i64) {
         Self::log_change(who, what);
         self.add_to_trail(who, what, revision);
@@ -191,7 +195,8 @@ impl Metadata {
         }
     }
 
-    /// A new producer id from the current block, without waiting; `None` if the block is used up and the next one is not fetched yet.
+    /// A new producer id from the current block, without waiting; `None` if the block is used up and the next
+    /// one is not fetched yet.
     pub fn try_next_producer_id(&self) -> Option<ProducerId> {
         let (id, fetch) = self.0.producer_ids.take(self.image().position().restore());
         if let Some(fetch) = fetch {
@@ -219,8 +224,8 @@ impl Metadata {
         }
     }
 
-    /// [`EtcdContext::change`] on the metadata thread: it completes even if the caller stops waiting, and fails within about 2 s while etcd
-    /// does not respond.
+    /// [`EtcdContext::change`] on the metadata thread: it completes even if the caller stops waiting, and
+    /// fails within about 2 s while etcd does not respond.
     pub(super) async fn change<T, E>(
         &self,
         key: Key,

@@ -19,7 +19,8 @@ use super::watch::responses::{End, Responses};
 
 /// Maximum number of clusters that are searched in one etcd.
 const CLUSTERS_MAX: usize = 1_000;
-/// The pause before a broken watch is opened again, so that a server which ends each stream at once causes no busy loop.
+/// The pause before a broken watch is opened again, so that a server which ends each stream at once causes no
+/// busy loop.
 const REOPEN_AFTER: Duration = Duration::from_millis(500);
 
 /// One key of the cluster, or a change of it.
@@ -69,7 +70,8 @@ impl StoredCluster {
         Ok(Self { connector: Connector::new(connection)?, keys })
     }
 
-    /// All keys in key order, and their revision. `filter`: only keys that contain this text after the prefix.
+    /// All keys in key order, and their revision. `filter`: only keys that contain this text after the
+    /// prefix.
     pub async fn list(&self, filter: &str) -> Result<(Vec<Entry>, i64), MetadataError> {
         let snapshot = load(&self.connector, &self.keys).await?;
         let entries = snapshot.entries.into_iter().map(|event| entry(&self.keys, event));
@@ -78,8 +80,8 @@ impl StoredCluster {
         Ok((entries.filter(wanted).collect(), snapshot.revision))
     }
 
-    /// The names of the clusters that have keys under `/ketcd/` in this etcd, at most [`CLUSTERS_MAX`]. Sends one
-    /// request per cluster.
+    /// The names of the clusters that have keys under `/ketcd/` in this etcd, at most [`CLUSTERS_MAX`]. Sends
+    /// one request per cluster.
     pub async fn clusters(&self) -> Result<Vec<String>, MetadataError> {
         let end = prefix_end(CLUSTERS.as_bytes());
         let mut from = CLUSTERS.as_bytes().to_vec();
@@ -139,10 +141,11 @@ impl EntryStream {
         Ok(Self { _requests: requests, responses: Responses::new(stream, 0), connector, keys, next_revision })
     }
 
-    /// The next changes, always of whole revisions. If its member of etcd fails, the stream continues at another one.
+    /// The next changes, always of whole revisions. If its member of etcd fails, the stream continues at
+    /// another one.
     ///
-    /// Errors: [`MetadataError::Refused`] if etcd has ended the watch or the revision is compacted: list again and watch from there.
-    /// [`MetadataError::Unreachable`] if no member responds.
+    /// Errors: [`MetadataError::Refused`] if etcd has ended the watch or the revision is compacted: list
+    /// again and watch from there. [`MetadataError::Unreachable`] if no member responds.
     pub async fn next(&mut self) -> Result<Vec<Entry>, MetadataError> {
         loop {
             let events = match self.responses.next().await {

@@ -1,8 +1,9 @@
 //! Metadata in etcd: the session, keys, transactions, watch and image.
 //!
-//! This module does all communication with etcd: the broker's lease and registration, the schema of the keys, the guarded
-//! transactions, and the image that the other modules read. It does not depend on logs, requests or roles; other modules request
-//! changes through [`Metadata`]. The request path never waits for etcd: it reads the image.
+//! This module does all communication with etcd: the broker's lease and registration, the schema of the keys,
+//! the guarded transactions, and the image that the other modules read. It does not depend on logs, requests
+//! or roles; other modules request changes through [`Metadata`]. The request path never waits for etcd: it
+//! reads the image.
 //!
 //! ```text
 //!   session thread:  lease -> register -> renew .. (supervisor)      own runtime, own connection

@@ -17,8 +17,8 @@ use super::keys::{BrokerImage, Keys};
 /// The connection to etcd.
 #[derive(Clone)]
 pub struct ConnectionOptions {
-    /// `host:port`, `http://host:port` or `https://host:port`. Tried in this order; if one fails, the next one is
-    /// used.
+    /// `host:port`, `http://host:port` or `https://host:port`. Tried in this order; if one fails, the next
+    /// one is used.
     pub endpoints: Vec<String>,
     /// User name, for servers with authentication.
     pub user: Option<String>,
@@ -58,8 +58,8 @@ impl From<&str> for Password {
     }
 }
 
-/// TLS for the connection to etcd. The files are PEM, and read for each new connection, so that renewed certificates
-/// are used.
+/// TLS for the connection to etcd. The files are PEM, and read for each new connection, so that renewed
+/// certificates are used.
 #[derive(Debug, Clone, Default)]
 pub struct TlsOptions {
     /// The CA certificates that signed the servers' certificates; `None`: those of the system.
@@ -94,8 +94,8 @@ pub struct MetadataOptions {
     pub known_cluster_id: Option<String>,
     /// The id of a cluster that this broker creates; `None`: a random one.
     pub new_cluster_id: Option<String>,
-    /// Incarnations of this broker since which its disks have lost no data. They include the last registered one,
-    /// unless the disks are older.
+    /// Incarnations of this broker since which its disks have lost no data. They include the last registered
+    /// one, unless the disks are older.
     pub intact_incarnations: Vec<Uuid>,
     /// Directory for the state file of the session.
     pub state_dir: PathBuf,
@@ -111,9 +111,11 @@ pub struct MetadataOptions {
     pub maintenance: MaintenanceOptions,
     /// Continue although this etcd stores a Kubernetes control plane.
     pub allow_kubernetes: bool,
-    /// How long [`super::Metadata::connect`] waits for an unavailable etcd. [`Duration::MAX`]: without a limit.
+    /// How long [`super::Metadata::connect`] waits for an unavailable etcd. [`Duration::MAX`]: without a
+    /// limit.
     pub start_timeout: Duration,
-    /// Whether it also waits while etcd lacks metadata that this broker has seen, so that an operator can decide which counts.
+    /// Whether it also waits while etcd lacks metadata that this broker has seen, so that an operator can
+    /// decide which counts.
     pub waits_for_operator: bool,
     pub runs_embedded_store: bool,
     pub check_new_cluster: Option<NewClusterCheck>,

@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What a broker needs of etcd. Each can fail while the others work. The failure of an earlier one explains those of the later ones.
+/// What a broker needs of etcd. Each can fail while the others work. The failure of an earlier one explains
+/// those of the later ones.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Traffic {
     /// The registration and the renewals.

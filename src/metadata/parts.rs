@@ -1,6 +1,8 @@
-//! Where the parts of an adoption meet before their cluster exists: in keys beside the cluster's prefix ([`Keys::parts`]).
+//! Where the parts of an adoption meet before their cluster exists: in keys beside the cluster's prefix
+//! ([`Keys::parts`]).
 //!
-//! A part ends with the lease of the process that has locked its directories, so none describes files that have long changed.
+//! A part ends with the lease of the process that has locked its directories, so none describes files that
+//! have long changed.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

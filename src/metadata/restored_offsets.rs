@@ -1,6 +1,7 @@
 //! The offsets of groups in etcd, between a restore from a bucket and the next load of their shard. Pure.
 //!
-//! They go through etcd because a rehearsal may not write to the bucket, while the running cluster deletes the earlier backups there.
+//! They go through etcd because a rehearsal may not write to the bucket, while the running cluster deletes
+//! the earlier backups there.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -14,7 +15,8 @@ use super::keys::{ConfigEntity, ConfigValue, Key, RestoredPart, RestoredShard};
 /// A value in etcd takes no more records when it has this size.
 const PART_BYTES: usize = 128 << 10;
 
-/// A committed offset, or the start offset of a share group. It has no leader epoch: clients would compare that with a log that has lost its end.
+/// A committed offset, or the start offset of a share group. It has no leader epoch: clients would compare
+/// that with a log that has lost its end.
 #[derive(Debug, Clone, PartialEq, Eq, Hash, Serialize, Deserialize)]
 pub struct SavedOffset {
     pub group: Arc<str>,

@@ -1,8 +1,8 @@
 //! The state file of the session: data that is needed before the first request to etcd.
 //!
-//! It contains the lease id for a fast restart, the cluster id, and the highest revision and the last write seen. It
-//! is not synced: a lease is ended only within one boot of the host, where the page cache survives the process, and
-//! with a slightly older revision a rollback is only detected a little later.
+//! It contains the lease id for a fast restart, the cluster id, and the highest revision and the last write
+//! seen. It is not synced: a lease is ended only within one boot of the host, where the page cache survives
+//! the process, and with a slightly older revision a rollback is only detected a little later.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -53,7 +53,8 @@ impl PersistedSession {
         if restore_generation > self.restore_generation { 0 } else { self.highest_revision }
     }
 
-    /// The last write that this node has seen, unless the metadata at `position` has been marked as restored since.
+    /// The last write that this node has seen, unless the metadata at `position` has been marked as restored
+    /// since.
     pub fn last_write_before(&self, position: Position) -> Option<&LastWrite> {
         if position.restore() == RestoreId::new(self.restore_generation, self.restored_revision) {
             self.last_write.as_ref()
@@ -116,7 +117,8 @@ fn read(path: &Path) -> io::Result<PersistedSession> {
     }
 }
 
-/// Whether the broker with this first log directory refuses etcd after a rollback. False for any other directory.
+/// Whether the broker with this first log directory refuses etcd after a rollback. False for any other
+/// directory.
 pub fn has_refused_rollback(directory: &Path) -> bool {
     read(&directory.join(FILE_NAME)).is_ok_and(|state| state.has_refused_rollback)
 }
@@ -157,8 +159,8 @@ impl StateFile {
         self.0.written.try_lock().is_none_or(|written| written.last_write == state.last_write)
     }
 
-    /// Changes the state and rewrites the file if the state differs. Blocks on the disk: must not run on the session's
-    /// thread. If another caller writes at the moment, that one also writes this change.
+    /// Changes the state and rewrites the file if the state differs. Blocks on the disk: must not run on the
+    /// session's thread. If another caller writes at the moment, that one also writes this change.
     pub fn update(&self, change: impl FnOnce(&mut PersistedSession)) -> Result<(), MetadataError> {
         {
             let mut state = self.0.state.lock();
@@ -186,7 +188,8 @@ impl StateFile {
         }
     }
 
-    /// [`StateFile::update`] on a blocking thread. Waits only briefly: a slow disk must not cost the lease or stop the image.
+    /// [`StateFile::update`] on a blocking thread. Waits only briefly: a slow disk must not cost the lease or
+    /// stop the image.
     pub async fn update_soon(&self, change: impl FnOnce(&mut PersistedSession) + Send + 'static) {
         let file = self.clone();
         let written = task::spawn_blocking(move || file.update(change));

@@ -1,8 +1,9 @@
 //! What etcd knows of tiered storage: the id of the store, and the *generation* of a topic's tier. Pure.
 //!
-//! A topic's objects lie in a folder for its generation, which begins at 0. The transaction that disables tiering, or makes the topic's
-//! deletion final, begins the next one. That is the proof with which the controller empties the earlier folders, and it keeps their records
-//! from coming back. Enabling changes nothing here, so a topic finds its records again after a restore has lost its settings.
+//! A topic's objects lie in a folder for its generation, which begins at 0. The transaction that disables
+//! tiering, or makes the topic's deletion final, begins the next one. That is the proof with which the
+//! controller empties the earlier folders, and it keeps their records from coming back. Enabling changes
+//! nothing here, so a topic finds its records again after a restore has lost its settings.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -34,8 +35,8 @@ const RESTORED_LOG: &str = "restored.log.";
 
 type Entries = BTreeMap<String, String>;
 
-/// The decoded entries of [`ConfigEntity::Tier`] and [`ConfigEntity::RemoteStore`]. The image also keeps the entries themselves, because a
-/// backup must not lose those of later versions.
+/// The decoded entries of [`ConfigEntity::Tier`] and [`ConfigEntity::RemoteStore`]. The image also keeps the
+/// entries themselves, because a backup must not lose those of later versions.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Tiers {
     topics: OrdMap<TopicId, TierState>,
@@ -43,7 +44,8 @@ pub struct Tiers {
 }
 
 impl Tiers {
-    /// Fails if an entry cannot be parsed. With a default in its place, brokers would use the wrong folder or an outdated bucket.
+    /// Fails if an entry cannot be parsed. With a default in its place, brokers would use the wrong folder or
+    /// an outdated bucket.
     pub(super) fn put(&mut self, entity: &ConfigEntity, entries: &Entries) -> Result<(), ValueError> {
         match entity {
             ConfigEntity::Tier(topic) => drop(self.topics.insert(*topic, TierState::decode(entries)?)),
@@ -85,12 +87,14 @@ pub struct StoreState {
     pub id: Option<String>,
     /// The cluster is the rehearsal of a restore, whose brokers must not change the bucket.
     pub is_read_only: bool,
-    /// From a restore from the bucket until all partitions have had a leader: an operator has accepted that logs are missing.
+    /// From a restore from the bucket until all partitions have had a leader: an operator has accepted that
+    /// logs are missing.
     pub is_restored_from_bucket: bool,
-    /// The last backup in the bucket, stored before that is written. etcd's revision does not show whether the bucket has later metadata,
-    /// because it soon passes that of the backup.
+    /// The last backup in the bucket, stored before that is written. etcd's revision does not show whether
+    /// the bucket has later metadata, because it soon passes that of the backup.
     pub last_backup: Option<Position>,
-    /// The end offset of each partition's backup, from a restore until the records of that backup are committed.
+    /// The end offset of each partition's backup, from a restore until the records of that backup are
+    /// committed.
     pub restored_logs: BTreeMap<(TopicId, i32), Offset>,
 }
 
@@ -164,7 +168,8 @@ pub fn note_emptied(entries: &mut Entries, generation: u32, is_topic_gone: bool)
     }
 }
 
-/// Raises [`StoreState::last_backup`]. If a former controller lowered it, brokers would refuse the bucket until a restore.
+/// Raises [`StoreState::last_backup`]. If a former controller lowered it, brokers would refuse the bucket
+/// until a restore.
 pub fn note_backup(entries: &mut Entries, at: Position) {
     let noted = last_backup_in(entries).unwrap_or_default();
     entries.insert(LAST_BACKUP.to_owned(), serde_json::json!(Some(at).max(noted)).to_string());
@@ -254,7 +259,8 @@ impl ClusterImage {
         deleting.map(|(topic, tier)| (*topic, tier.generation))
     }
 
-    /// The last backup that this metadata continues. If the bucket has a later one, etcd and the brokers' copies went back together.
+    /// The last backup that this metadata continues. If the bucket has a later one, etcd and the brokers'
+    /// copies went back together.
     pub fn last_backup(&self) -> Position {
         // In a restore from the bucket, an operator has chosen among all earlier backups.
         let generation = if self.is_restored_from_bucket() { self.restore_generation } else { 0 };
@@ -295,7 +301,8 @@ impl ClusterImage {
         self.first_tiered().is_some() || self.tiers_to_empty().next().is_some()
     }
 
-    /// Fails unless the feature levels keep out all versions that would take evicted records for deleted ones.
+    /// Fails unless the feature levels keep out all versions that would take evicted records for deleted
+    /// ones.
     pub fn check_tiering(&self) -> Result<(), MetadataError> {
         // The first version checks no other feature.
         self.check_level(STRAY_LOGS, ENABLE)?;
@@ -303,7 +310,8 @@ impl ClusterImage {
             return Ok(());
         }
         let why = format!(
-            "tiered storage needs {TIERED_VERSION} 1: when all brokers run this version, run ketcd cluster features {TIERED_VERSION}=1"
+            "tiered storage needs {TIERED_VERSION} 1: when all brokers run this version, run ketcd cluster \
+             features {TIERED_VERSION}=1"
         );
         Err(MetadataError::Invalid { what: ENABLE.to_owned(), why })
     }

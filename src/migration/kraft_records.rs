@@ -1,8 +1,8 @@
-//! The records of Kafka's metadata log `__cluster_metadata` (`common/metadata/*.json` in Apache Kafka 3.3 to 4.4), with which a cluster moves to
-//! ketcd and back.
+//! The records of Kafka's metadata log `__cluster_metadata` (`common/metadata/*.json` in Apache Kafka 3.3 to
+//! 4.4), with which a cluster moves to ketcd and back.
 //!
-//! A record's value is a frame version, the type and the version as varints, then the fields (`MetadataRecordSerde`). Tagged fields that
-//! neither direction needs are not declared.
+//! A record's value is a frame version, the type and the version as varints, then the fields
+//! (`MetadataRecordSerde`). Tagged fields that neither direction needs are not declared.
 
 use bytes::Bytes;
 use ketcd_base::types::TopicId;
@@ -41,7 +41,8 @@ macro_rules! records {
             $($(#[$about])* $name($name),)*
             /// The records since [`BeginTransaction`] take effect.
             EndTransaction,
-            /// It changes nothing that another cluster needs: the state of brokers, controllers and a past migration.
+            /// It changes nothing that another cluster needs: the state of brokers, controllers and a past
+            /// migration.
             Other,
         }
 
@@ -59,7 +60,8 @@ macro_rules! records {
                 let record = match key {
                     $($key if version <= $newest => Self::$name(Wire::read(&mut reader, stringify!($name))?),)*
                     24 => return Ok(Self::EndTransaction),
-                    // FenceBroker, UnfenceBroker, BrokerRegistrationChange, NoOp, ZkMigrationState, RegisterController, UnregisterController
+                    // FenceBroker, UnfenceBroker, BrokerRegistrationChange, NoOp, ZkMigrationState,
+                    // RegisterController, UnregisterController
                     7 | 8 | 17 | 20 | 21 | 27 | 29 => return Ok(Self::Other),
                     _ => return Err(unknown),
                 };

@@ -1,5 +1,5 @@
-//! Migration from and to Apache Kafka: its metadata in a log ([`kraft`]) or in [`zookeeper`], and how existing logs become the replicas of a
-//! cluster ([`replicas`]).
+//! Migration from and to Apache Kafka: its metadata in a log ([`kraft`]) or in [`zookeeper`], and how
+//! existing logs become the replicas of a cluster ([`replicas`]).
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

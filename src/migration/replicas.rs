@@ -1,5 +1,5 @@
-//! Decides how the logs in existing directories become the replicas of a cluster: which brokers have each partition, and which of them are
-//! in sync. Pure.
+//! Decides how the logs in existing directories become the replicas of a cluster: which brokers have each
+//! partition, and which of them are in sync. Pure.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -52,10 +52,11 @@ struct Adopted {
     leader_epoch: i32,
 }
 
-/// Changes the metadata of a cluster so that it fits `logs`, the logs of the brokers in `incarnations`. Returns the differences that an
-/// operator should know. Topics with a partition without a log are left out.
+/// Changes the metadata of a cluster so that it fits `logs`, the logs of the brokers in `incarnations`.
+/// Returns the differences that an operator should know. Topics with a partition without a log are left out.
 ///
-/// `incarnations` are stored as the last registrations: the directories name them in the proof of their last run.
+/// `incarnations` are stored as the last registrations: the directories name them in the proof of their last
+/// run.
 pub fn adopt(
     backup: &mut Backup,
     logs: &ReplicaLogs,
@@ -147,8 +148,9 @@ fn adopt_topic(
     Ok(adopted)
 }
 
-/// The most complete copies among the replicas that were in sync. If they lack committed records, because the metadata is older than the
-/// logs, the most complete of all copies. Returns what an operator should know about it.
+/// The most complete copies among the replicas that were in sync. If they lack committed records, because the
+/// metadata is older than the logs, the most complete of all copies. Returns what an operator should know
+/// about it.
 fn in_sync(
     partition: &PartitionImage,
     copies: &BTreeMap<BrokerId, ReplicaLog>,
@@ -174,12 +176,15 @@ fn in_sync(
     let why = if end < committed {
         format!("records {end} to {} were committed and are lost", committed.get() - 1)
     } else {
-        "no replica that was in sync is complete: the most complete copy leads, and may lack acknowledged records".to_owned()
+        "no replica that was in sync is complete: the most complete copy leads, and may lack acknowledged \
+         records"
+            .to_owned()
     };
     (members, Some(why))
 }
 
-/// Whether all that the other copies have beyond those `in_sync` is from leaders that the metadata knows to be replaced.
+/// Whether all that the other copies have beyond those `in_sync` is from leaders that the metadata knows to
+/// be replaced.
 fn lacks_only_old_tails(
     partition: &PartitionImage,
     in_sync: &[BrokerId],
@@ -193,8 +198,9 @@ const fn entry(id: BrokerId) -> ReplicaEntry {
     ReplicaEntry { id, epoch: EPOCH }
 }
 
-/// The followers of a leader that succeeds itself set aside what it lacks, and health warns of a loss (rule F3). If the ISR `is_complete`,
-/// that is only the uncommitted tail of an earlier leader, which Kafka would truncate too. The state then names no leader.
+/// The followers of a leader that succeeds itself set aside what it lacks, and health warns of a loss
+/// (rule F3). If the ISR `is_complete`, that is only the uncommitted tail of an earlier leader, which Kafka
+/// would truncate too. The state then names no leader.
 fn state(replicas: &[BrokerId], in_sync: &[BrokerId], is_complete: bool) -> PartitionImage {
     let first = in_sync.first().copied();
     PartitionImage {

@@ -1,4 +1,5 @@
-//! The addresses that clients use to reach this broker: how they are registered, and how they change while the broker runs.
+//! The addresses that clients use to reach this broker: how they are registered, and how they change while
+//! the broker runs.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -16,13 +17,15 @@ use tokio_util::sync::CancellationToken;
 
 use super::last_error::LastError;
 
-/// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute to update a mounted file.
+/// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute
+/// to update a mounted file.
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
-/// Refused connections in a row after which an address is reported: a Service takes a moment to find a new pod.
+/// Refused connections in a row after which an address is reported: a Service takes a moment to find a new
+/// pod.
 const REFUSALS_REPORTED: u64 = 4;
 
-/// The endpoints for clients: the configured names, with the port that the system chose if none was set. A listener that is not open has
-/// no endpoint.
+/// The endpoints for clients: the configured names, with the port that the system chose if none was set. A
+/// listener that is not open has no endpoint.
 pub fn endpoints(
     config: &BrokerConfig,
     advertised: &[AdvertisedListener],
@@ -74,8 +77,9 @@ async fn update(
     Ok(())
 }
 
-/// Connects to the addresses of `advertised.listeners.checked` until all have accepted, and again when they change, until `stop`. Only a
-/// refusal is reported: a firewall may keep the broker from an address that clients reach.
+/// Connects to the addresses of `advertised.listeners.checked` until all have accepted, and again when they
+/// change, until `stop`. Only a refusal is reported: a firewall may keep the broker from an address that
+/// clients reach.
 pub async fn check(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let mut accepted = Vec::new();
     let mut refusals = 0;

@@ -15,7 +15,8 @@ const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct BucketCheck {
     store: Store,
-    /// The id of the cluster that the store has last shown. A later failure does not end the wait for its restore.
+    /// The id of the cluster that the store has last shown. A later failure does not end the wait for its
+    /// restore.
     found: Mutex<Option<String>>,
 }
 

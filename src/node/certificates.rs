@@ -1,4 +1,5 @@
-//! Watches the certificates of a running broker: reads changed files again, and reports those that expire or do not work.
+//! Watches the certificates of a running broker: reads changed files again, and reports those that expire or
+//! do not work.
 
 use std::cell::LazyCell;
 use std::collections::BTreeMap;
@@ -32,7 +33,8 @@ type InUse = (String, Summary);
 /// Why a broker cannot connect to itself on the listener between brokers.
 struct Unreachable {
     problem: Problem,
-    /// The certificate is self-signed, so the trust stores of the other brokers may have it although this one does not.
+    /// The certificate is self-signed, so the trust stores of the other brokers may have it although this one
+    /// does not.
     may_work_for_others: bool,
 }
 
@@ -57,9 +59,11 @@ impl Security {
         all.filter_map(|(user, certificate)| Some((user, certificate?))).collect()
     }
 
-    /// Reads the files of each user of certificates again, whatever happens to the others. Returns the errors.
+    /// Reads the files of each user of certificates again, whatever happens to the others. Returns the
+    /// errors.
     ///
-    /// While the broker can connect to itself at `own`, its endpoint for other brokers, it takes no files with which it could not.
+    /// While the broker can connect to itself at `own`, its endpoint for other brokers, it takes no files
+    /// with which it could not.
     fn reload(&self, own: Option<&Endpoint>, now_ms: Millis) -> Vec<(String, TlsError)> {
         let client = self.to_brokers.tls();
         // The handshake is needed only when a file has changed.
@@ -70,7 +74,8 @@ impl Security {
                 let Some((own, client)) = working.filter(|own| own.listener == *name).zip(client) else {
                     return Ok(());
                 };
-                // Both sides usually have the same files, so a new CA works only if both are reloaded together.
+                // Both sides usually have the same files, so a new CA works only if both are reloaded
+                // together.
                 let connects = |client: &ClientConfig| Ok(handshake::attempt(server, client, &own.host)?);
                 client.reload_if(now_ms, connects).and_then(|_| connects(&client.config()))
             });
@@ -114,7 +119,8 @@ impl Security {
     }
 }
 
-/// Reports the state of the certificates immediately. The future reads the files again and repeats the report, until `stop`.
+/// Reports the state of the certificates immediately. The future reads the files again and repeats the
+/// report, until `stop`.
 pub fn follow(
     security: Arc<Security>,
     cx: Arc<BrokerContext>,
@@ -221,7 +227,8 @@ fn not_reloaded(errors: Vec<(String, TlsError)>) -> Option<Problem> {
     Some(problem)
 }
 
-/// Each fact once, with the users of the certificate that it is about: listeners usually share their files. `None` if there is no fact.
+/// Each fact once, with the users of the certificate that it is about: listeners usually share their files.
+/// `None` if there is no fact.
 fn distinct_facts(found: impl Iterator<Item = (String, String)>) -> Option<Vec<String>> {
     let mut users_by_fact: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (user, fact) in found {

@@ -82,8 +82,9 @@ impl Serving {
         Check::new("data threads", responds, "run new tasks")
     }
 
-    /// A rolling restart continues with the next broker when this one is ready. If that happened too early, partitions would have fewer
-    /// replicas in sync than `min.insync.replicas`. Checked once per process: a broker that falls behind later must stay reachable.
+    /// A rolling restart continues with the next broker when this one is ready. If that happened too early,
+    /// partitions would have fewer replicas in sync than `min.insync.replicas`. Checked once per process: a
+    /// broker that falls behind later must stay reachable.
     fn catching_up(&self) -> Option<Check> {
         if self.caught_up.load(Ordering::Relaxed) {
             return None;
@@ -97,22 +98,23 @@ impl Serving {
         Some(Check::new("replicas", false, format!("{behind} are not in sync yet since the start")))
     }
 
-    /// New clients should not begin with a broker that the cluster has left behind. An outage of etcd for all brokers fails no probe.
+    /// New clients should not begin with a broker that the cluster has left behind. An outage of etcd for all
+    /// brokers fails no probe.
     fn left_behind(&self) -> Option<Check> {
         let why = self.broker.cx.outdated().filter(|why| *why != Outdated::Behind)?;
         Some(Check::new("metadata", false, deposed::describe(why)))
     }
 
-    /// A warning while requests wait for memory. The probe still passes: otherwise hostile clients could make a broker unready for all
-    /// others.
+    /// A warning while requests wait for memory. The probe still passes: otherwise hostile clients could make
+    /// a broker unready for all others.
     fn request_memory(&self) -> Option<Check> {
         let waiting = self.server.upgrade()?.waiting_for_memory();
         let detail = format!("queued.max.request.bytes is used up, waiting connections: {waiting}");
         (waiting > 0).then(|| Check::warning("request memory", detail))
     }
 
-    /// Problems are warnings, the probe passes: if brokers became unready, an outage of metadata changes would become an outage of
-    /// service.
+    /// Problems are warnings, the probe passes: if brokers became unready, an outage of metadata changes
+    /// would become an outage of service.
     fn problems(&self) -> Vec<Check> {
         let mut checks = Vec::new();
         let session = self.broker.cx.metadata.session();
@@ -136,8 +138,9 @@ impl Serving {
     }
 }
 
-/// Replicas on `me` that are not in sync although their leader is up. Replicas without a leader are not counted: otherwise brokers that
-/// start one after another would wait for each other. Nor are those for which `is_lost` is true: a rolling restart must not wait for a disk.
+/// Replicas on `me` that are not in sync although their leader is up. Replicas without a leader are not
+/// counted: otherwise brokers that start one after another would wait for each other. Nor are those for which
+/// `is_lost` is true: a rolling restart must not wait for a disk.
 fn replicas_behind(image: &ClusterImage, me: BrokerId, is_lost: impl Fn(&TopicPartition) -> bool) -> usize {
     let is_behind = |partition: &PartitionImage| {
         let others = partition.leader.is_some_and(|leader| leader.id != me && image.is_registered(leader));

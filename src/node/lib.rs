@@ -47,7 +47,8 @@ use self::security::Security;
 
 /// Time limit for sending pending responses when the broker stops.
 const STOP_GRACE: Duration = Duration::from_secs(5);
-/// Time limit for handing over leaderships, and for other brokers to see that this one leaves, when the broker stops.
+/// Time limit for handing over leaderships, and for other brokers to see that this one leaves, when the
+/// broker stops.
 const LEAVE_LIMIT: Duration = Duration::from_secs(5);
 /// Time limit of the first reconcile.
 const FIRST_RECONCILE: Duration = Duration::from_secs(60);
@@ -69,9 +70,11 @@ pub struct Node {
 }
 
 impl Node {
-    /// Starts a broker with `config`, whose admin port also serves the routes of `web_ui`. Must be called on the control runtime.
+    /// Starts a broker with `config`, whose admin port also serves the routes of `web_ui`. Must be called on
+    /// the control runtime.
     ///
-    /// As an `async fn`, this and all tasks that it starts would be compiled in the crate of the commands, which is not optimised.
+    /// As an `async fn`, this and all tasks that it starts would be compiled in the crate of the commands,
+    /// which is not optimised.
     pub fn start(config: Config, web_ui: axum::Router) -> BoxFuture<'static, anyhow::Result<Self>> {
         Box::pin(async move {
             let config = Arc::new(config);
@@ -116,7 +119,8 @@ impl Node {
             log_dirs.set_cluster_id(&metadata.image().cluster_id)?;
             let cx = BrokerContext::new(Arc::clone(&config), metadata.clone(), Arc::clone(&log_dirs), clock);
             let broker = Broker::new(cx, Arc::clone(&security.to_brokers));
-            // ORDER: with the run markers of this registration, the next start would no longer know that data may be lost.
+            // ORDER: with the run markers of this registration, the next start would no longer know that data
+            // may be lost.
             broker.replicas.load_losses().await;
             log_dirs.registered()?;
             log_dirs.when_failed(move || metadata.note_data_lost());
@@ -124,7 +128,8 @@ impl Node {
             let stop = CancellationToken::new();
             task::spawn_tracked(&tasks, reconcile::run(Arc::clone(&broker), stop.clone()));
             broker.cx.wait_until_applied(broker.image().revision, FIRST_RECONCILE).await?;
-            // The tasks start only now, because most begin by scanning all topics, which clients need not wait for.
+            // The tasks start only now, because most begin by scanning all topics, which clients need not
+            // wait for.
             start_tasks(&broker, &tasks, &stop);
             broker.auth.set_initial_users().await?;
             if !initial_topics::create(&broker.admin).await {
@@ -177,10 +182,12 @@ impl Node {
     /// Stops in order. The lease is revoked last: no other broker may take over before the logs are closed.
     pub fn stop(self) -> BoxFuture<'static, ()> {
         Box::pin(async move {
-            // Leaderships are handed over first, while clients still get responses that name the new leader (rule U5).
+            // Leaderships are handed over first, while clients still get responses that name the new leader
+            // (rule U5).
             drain::leave(&self.broker.elections, LEAVE_LIMIT).await;
             self.broker.cx.metadata.end_with_registration();
-            // Parked fetches and joins end immediately, appends in flight get their responses, then the sockets close.
+            // Parked fetches and joins end immediately, appends in flight get their responses, then the
+            // sockets close.
             self.broker.stop_waiting();
             let stopped = self.server.shutdown(STOP_GRACE).await;
             if stopped.cut_off > 0 {
@@ -290,7 +297,8 @@ fn start_tasks(broker: &Arc<Broker>, tasks: &TaskTracker, stop: &CancellationTok
     task::spawn_tracked(tasks, backup::run(Arc::clone(&broker.cx), directory, stop.clone()));
 }
 
-/// If its first responses name no controller, the admin client of librdkafka does not ask again before its timeout.
+/// If its first responses name no controller, the admin client of librdkafka does not ask again before its
+/// timeout.
 async fn wait_for_controller(cx: &BrokerContext) {
     let mut images = cx.metadata.images();
     let elected =
@@ -300,7 +308,8 @@ async fn wait_for_controller(cx: &BrokerContext) {
     }
 }
 
-/// Keeps the other log directories working when threads that they also depend on are blocked on a disk that hangs.
+/// Keeps the other log directories working when threads that they also depend on are blocked on a disk that
+/// hangs.
 async fn watch_for_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: CancellationToken) {
     while stop.run_until_cancelled(broker.cx.log_dirs.hang_began()).await.is_some() {
         broker.replicas.fetchers.restart();
@@ -310,7 +319,8 @@ async fn watch_for_hangs(broker: Arc<Broker>, server: Arc<Server>, stop: Cancell
     }
 }
 
-/// Writes the marker that shows the data to be intact after each new registration, because each has a new broker epoch.
+/// Writes the marker that shows the data to be intact after each new registration, because each has a new
+/// broker epoch.
 async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let mut registrations = cx.metadata.registrations();
     registrations.mark_unchanged();
@@ -318,12 +328,16 @@ async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
         let log_dirs = Arc::clone(&cx.log_dirs);
         let written = task::spawn_blocking(move || log_dirs.registered()).await;
         if let Ok(Err(cause)) = written {
-            warn!(%cause, "the run marker of this registration could not be written: the next start counts as unclean");
+            warn!(
+                %cause,
+                "the run marker of this registration could not be written: the next start counts as unclean"
+            );
         }
     }
 }
 
-/// Logs a warning about logs whose topics are not in etcd, or that were set aside. They are never removed automatically: an operator decides.
+/// Logs a warning about logs whose topics are not in etcd, or that were set aside. They are never removed
+/// automatically: an operator decides.
 fn warn_of_strays(broker: &Broker) {
     let strays = broker.strays.strays();
     if strays.is_empty() {

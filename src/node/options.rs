@@ -23,8 +23,8 @@ use super::security::Security;
 
 /// If `storage.threads` is not set, there is one for each two data threads, and at least this many.
 const STORAGE_THREADS_MIN: usize = 4;
-/// The file with the password of the embedded etcd. If clients authenticate, other users of this machine must not be able to change users
-/// and ACLs there.
+/// The file with the password of the embedded etcd. If clients authenticate, other users of this machine must
+/// not be able to change users and ACLs there.
 const EMBEDDED_PASSWORD_FILE: &str = "metadata.password";
 /// Kafka's default of `max.connections`.
 const NO_CONNECTION_LIMIT: usize = i32::MAX as usize;
@@ -54,8 +54,8 @@ pub fn server(config: &Config, security: &Security, clock: &Clock) -> ServerOpti
     }
 }
 
-/// The most connections; warns if `max.connections` is `configured` higher. Half of the open files are reserved for logs and the process
-/// itself, so that clients cannot take logs offline.
+/// The most connections; warns if `max.connections` is `configured` higher. Half of the open files are
+/// reserved for logs and the process itself, so that clients cannot take logs offline.
 fn connections_max(configured: usize, limits: Limits) -> usize {
     let most = usize::try_from(limits.open_files / 2).unwrap_or(usize::MAX);
     if most < configured && configured < NO_CONNECTION_LIMIT {
@@ -63,7 +63,8 @@ fn connections_max(configured: usize, limits: Limits) -> usize {
             max.connections = configured,
             used = most,
             open_files = limits.open_files,
-            "max.connections is more than half of the files that this process may open: raise the limit (ulimit -n)"
+            "max.connections is more than half of the files that this process may open: raise the limit \
+             (ulimit -n)"
         );
     }
     most
@@ -155,13 +156,15 @@ pub async fn start_etcd(
     Ok((Some(embedded), connection))
 }
 
-/// Fails if the cluster in `directory` has moved to another etcd: a new store would have none of its metadata.
+/// Fails if the cluster in `directory` has moved to another etcd: a new store would have none of its
+/// metadata.
 fn check_not_copied(directory: &Path) -> Result<(), MetadataError> {
     let exists = |name: &str| directory.join(name).exists();
     let why = if exists(embedded_etcd::FILE_NAME) {
         return Ok(());
     } else if exists(embedded_etcd::COPYING_FILE_NAME) {
-        "`ketcd meta copy` of this broker's metadata was interrupted: repeat it, then name the other etcd here"
+        "`ketcd meta copy` of this broker's metadata was interrupted: repeat it, then name the other \
+         etcd here"
     } else if exists(embedded_etcd::COPIED_FILE_NAME) {
         "`ketcd meta copy` has moved this broker's metadata to another etcd: name that one here"
     } else {

@@ -1,7 +1,7 @@
 //! `scram.initial.users.update`: follows the passwords in the files of a running broker.
 //!
-//! A broker writes a password only at its start and when its own files change. So one whose files are behind does not undo the change of
-//! another.
+//! A broker writes a password only at its start and when its own files change. So one whose files are behind
+//! does not undo the change of another.
 
 use std::sync::Arc;
 use std::time::Duration;

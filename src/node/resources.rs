@@ -1,6 +1,6 @@
-//! The controller applies the folder `resources.path` when its files differ from those that were applied last. What an operator has
-//! changed since stays until then, also under a new controller. Of the same files, only the changes that have failed are tried again.
-//! Nothing is pruned.
+//! The controller applies the folder `resources.path` when its files differ from those that were applied
+//! last. What an operator has changed since stays until then, also under a new controller. Of the same files,
+//! only the changes that have failed are tried again. Nothing is pruned.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -178,7 +178,8 @@ async fn round(broker: &Arc<Broker>, folder: &Path, known: &mut ApplyState) -> R
     let mut left = Ok(());
     if let Some(work) = Work::of(digest, &newest) {
         if work == Work::All {
-            // ORDER: if the controller ends half-way through these files and the earlier ones come back, they must be applied again.
+            // ORDER: if the controller ends half-way through these files and the earlier ones come back, they
+            // must be applied again.
             save(broker, Configs::new()).await.map_err(|error| failed(&error))?;
             known.unsaved = None;
         }
@@ -257,7 +258,8 @@ fn fingerprint(key: &str) -> String {
     STANDARD.encode(digest).chars().take(8).collect()
 }
 
-/// The digest of the files. It covers passwords, so it is hashed as slowly as their credentials, to make guessing as hard.
+/// The digest of the files. It covers passwords, so it is hashed as slowly as their credentials, to make
+/// guessing as hard.
 fn digest(files: &Files, cluster_id: &str) -> String {
     let passwords = files.wanted.passwords().map(|(_, password)| password.reveal());
     let content: Vec<&str> = files.texts.iter().map(String::as_str).chain(passwords).collect();

@@ -65,8 +65,13 @@ impl TokenKeys {
 
 fn warning(listener: &str, provider: &KeyProvider, error: &FetchError) -> Problem {
     Message {
-        fact: &format!("the JWKS keys that verify OAUTHBEARER tokens on listener {listener} cannot be read from {} ({error})", provider.url),
-        consequence: "the broker keeps using the old keys. Tokens with a new key are refused, and the broker cannot start again",
+        fact: &format!(
+            "the JWKS keys that verify OAUTHBEARER tokens on listener {listener} cannot be read \
+            from {} ({error})",
+            provider.url
+        ),
+        consequence: "the broker keeps using the old keys. Tokens with a new key are refused, and the broker \
+            cannot start again",
         repair: "repair the provider, or correct sasl.oauthbearer.jwks.endpoint.url",
     }
     .of(ProblemKind::TokenKeysNotRead, 1)

@@ -23,7 +23,8 @@ const RESPONSE_BYTES: usize = 48;
 /// Lowest rate per second, which limits the duration of the measurement.
 const RATE_MIN: f64 = 500.0;
 
-/// Measures round trips of messages of `size` bytes with small responses, at `rate` per second (without `rate`: as fast as possible).
+/// Measures round trips of messages of `size` bytes with small responses, at `rate` per second (without
+/// `rate`: as fast as possible).
 pub fn echo(rate: Option<f64>, size: usize) -> LocalBoxFuture<'static, Outcome<Option<LatencySummary>>> {
     Box::pin(async move {
         let listener = TcpListener::bind(("127.0.0.1", 0))?;

@@ -18,7 +18,8 @@ pub struct Batch {
 }
 
 impl Batch {
-    /// Fills a batch up to `batch_bytes` (before compression; at least one record) with records whose value has `record_size` bytes.
+    /// Fills a batch up to `batch_bytes` (before compression; at least one record) with records whose value
+    /// has `record_size` bytes.
     pub fn fill(record_size: usize, batch_bytes: usize, codec: Codec) -> Outcome<Self> {
         let timestamp = Clock::system().now_ms();
         let mut noise = Noise(0x9e37_79b9_7f4a_7c15);

@@ -6,7 +6,8 @@ use ketcd_admin::prelude::*;
 use super::reader::PartitionReader;
 use super::run::Run;
 
-/// Reads until the future is dropped. Begins again at the first offset of `restart` when the second is reached.
+/// Reads until the future is dropped. Begins again at the first offset of `restart` when the second is
+/// reached.
 pub fn drive(
     run: &Run,
     mut reader: PartitionReader,

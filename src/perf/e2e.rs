@@ -7,7 +7,8 @@ use super::pace::Schedule;
 use super::reader::PartitionReader;
 use super::run::Run;
 
-/// Maximum number of records in flight. Beyond it the run fails, because the broker cannot keep up with the rate.
+/// Maximum number of records in flight. Beyond it the run fails, because the broker cannot keep up with the
+/// rate.
 pub const IN_FLIGHT_MAX: u32 = 1_000_000;
 
 /// Reads the records that are sent on `schedule`, until the future is dropped.

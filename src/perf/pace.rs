@@ -33,7 +33,8 @@ impl Pacer {
     }
 }
 
-/// The schedule of an open loop: `rate` requests per second in total, of which this task sends one in `shares`.
+/// The schedule of an open loop: `rate` requests per second in total, of which this task sends one in
+/// `shares`.
 #[derive(Debug, Clone, Copy)]
 pub struct Schedule {
     start: Duration,

@@ -45,8 +45,8 @@ impl PerfProducer {
         Ok(Self { reader, writer, pacer: Pacer::new()?, acks, batch: batch.clone(), frame, version })
     }
 
-    /// Sends until the future is dropped, with at most `inflight` requests in flight. Responses are read concurrently, so that a full
-    /// socket does not delay the measurement.
+    /// Sends until the future is dropped, with at most `inflight` requests in flight. Responses are read
+    /// concurrently, so that a full socket does not delay the measurement.
     pub fn drive(
         mut self,
         run: &Run,

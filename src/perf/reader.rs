@@ -1,4 +1,5 @@
-//! Reads a partition without decoding its records: only batch headers, to find the next offset and to detect missing batches.
+//! Reads a partition without decoding its records: only batch headers, to find the next offset and to detect
+//! missing batches.
 
 use std::time::Duration;
 

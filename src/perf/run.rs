@@ -1,4 +1,5 @@
-//! Controls a run: warm-up, measured time, samples at its start and end, and the counters that all connections share.
+//! Controls a run: warm-up, measured time, samples at its start and end, and the counters that all
+//! connections share.
 
 use std::cell::{Cell, RefCell};
 use std::time::Duration;
@@ -114,7 +115,8 @@ impl Run {
         }
     }
 
-    /// Drives the connections through warm-up and measured time, then drops them. `interrupted` ends both times early.
+    /// Drives the connections through warm-up and measured time, then drops them. `interrupted` ends both
+    /// times early.
     pub fn measure<'a>(
         &'a self,
         plan: Plan,

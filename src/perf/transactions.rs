@@ -115,7 +115,8 @@ impl<'a> Producer<'a> {
 }
 
 impl Leader<'_> {
-    /// Writes the batch to every partition of this leader. Partitions whose earlier transaction is not complete are tried again.
+    /// Writes the batch to every partition of this leader. Partitions whose earlier transaction is not
+    /// complete are tried again.
     async fn write(&mut self, id: &TransactionalId, batch: &Bytes) -> Outcome {
         let mut missing = self.partitions.clone();
         while !missing.is_empty() {

@@ -1,12 +1,14 @@
-//! The APIs that clients of a Kafka 4 broker use, and the versions that this broker can decode, with the fields of their
-//! requests.
+//! The APIs that clients of a Kafka 4 broker use, and the versions that this broker can decode, with the
+//! fields of their requests.
 //!
-//! Everything is from the message definitions of Apache Kafka 4.4.0 (`tests/fixtures/requests.py` prints the entry of an
-//! API); the last version of each API is that of the crate `kafka-protocol` 0.18, or Kafka's if the request is a
-//! [`super::codec::message`]. Tests compare the table with requests that Kafka wrote (`protocol/tests/golden.rs`), and with the crate
-//! (`tests/request_guard`): each version of each request is encoded to the same bytes.
+//! Everything is from the message definitions of Apache Kafka 4.4.0 (`tests/fixtures/requests.py` prints the
+//! entry of an API); the last version of each API is that of the crate `kafka-protocol` 0.18, or Kafka's if
+//! the request is a [`super::codec::message`]. Tests compare the table with requests that Kafka wrote
+//! (`protocol/tests/golden.rs`), and with the crate (`tests/request_guard`): each version of each request is
+//! encoded to the same bytes.
 //!
-//! `handlers/` defines which APIs are served. The crate knows the fields only as code, and the guard needs them as data.
+//! `handlers/` defines which APIs are served. The crate knows the fields only as code, and the guard needs
+//! them as data.
 
 use super::codec::fields::{Field, Kind, kind};
 use super::messages::api_versions::ApiVersions;
@@ -89,14 +91,14 @@ const fn places() -> [u8; 128] {
     places
 }
 
-/// Whether the version has compact lengths, tagged fields and flexible headers. Versions above the last known one count
-/// as flexible if that one is, unknown APIs as not flexible.
+/// Whether the version has compact lengths, tagged fields and flexible headers. Versions above the last known
+/// one count as flexible if that one is, unknown APIs as not flexible.
 pub fn is_flexible(key: i16, version: i16) -> bool {
     api(key).is_some_and(|api| version >= api.flexible_from)
 }
 
-/// One entry for each API: key, name, first and last version, first flexible version, and the fields of the request
-/// (see [`super::codec::fields`]) or the type that has them.
+/// One entry for each API: key, name, first and last version, first flexible version, and the fields of the
+/// request (see [`super::codec::fields`]) or the type that has them.
 macro_rules! apis {
     ($($key:literal $name:ident ($min:literal - $max:literal $(, flexible $flexible:literal +)?) $request:tt)*) => {
         &[$(Api {

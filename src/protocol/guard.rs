@@ -1,20 +1,22 @@
 //! Validates a request before the codec decodes it (rule X1).
 //!
-//! The codec allocates memory according to counts in the request, so five bytes from a client could cost gigabytes.
-//! This module compares every count and length with the remaining bytes, using the table of requests ([`apis`]). A
-//! request that passes contains every element that its counts promise.
+//! The codec allocates memory according to counts in the request, so five bytes from a client could cost
+//! gigabytes. This module compares every count and length with the remaining bytes, using the table of
+//! requests ([`apis`]). A request that passes contains every element that its counts promise.
 //!
-//! Nothing is allocated or copied. Record batches are an opaque bytes field here; [`crate::records::batch`] checks them.
+//! Nothing is allocated or copied. Record batches are an opaque bytes field here; [`crate::records::batch`]
+//! checks them.
 
 use super::apis;
 use super::codec::fields::{Field, Kind};
 pub use super::codec::reader::DecodeError;
 use super::codec::reader::Reader;
 
-/// Maximum number of elements in all arrays of a request together (Apache Kafka 4.4 allows as many in each array).
+/// Maximum number of elements in all arrays of a request together (Apache Kafka 4.4 allows as many in each
+/// array).
 pub const ELEMENTS_MAX: usize = 1_000_000;
-/// Maximum number of unknown tagged fields in a request, because the codec keeps them in a map (Apache Kafka 4.4
-/// allows as many in each struct).
+/// Maximum number of unknown tagged fields in a request, because the codec keeps them in a map (Apache Kafka
+/// 4.4 allows as many in each struct).
 pub const TAGGED_FIELDS_MAX: usize = super::codec::header::TAGGED_FIELDS_MAX as usize;
 /// Maximum memory that the codec uses for one array element (measured in `tests/request_guard`).
 const ELEMENT_MEMORY_BYTES: usize = 128;
@@ -31,7 +33,8 @@ pub struct Checked {
 }
 
 impl Checked {
-    /// Maximum memory that decoding allocates in addition to the frame: for the budget of request memory (rule X3).
+    /// Maximum memory that decoding allocates in addition to the frame: for the budget of request memory
+    /// (rule X3).
     pub const fn memory_bytes(&self) -> usize {
         self.elements.saturating_mul(ELEMENT_MEMORY_BYTES)
     }
@@ -69,7 +72,8 @@ impl Counts {
         self.tagged_fields(reader, fields)
     }
 
-    /// A large request is mostly an array of partitions. Their fields have fixed sizes, and are skipped together.
+    /// A large request is mostly an array of partitions. Their fields have fixed sizes, and are skipped
+    /// together.
     fn structs(
         &mut self,
         reader: &mut Reader<'_>,
@@ -138,7 +142,8 @@ impl Counts {
         }
     }
 
-    /// The number of elements in an array of structs or strings, 0 if it is null. Each element has at least one byte.
+    /// The number of elements in an array of structs or strings, 0 if it is null. Each element has at least
+    /// one byte.
     fn elements(
         &mut self,
         reader: &mut Reader<'_>,

@@ -68,7 +68,8 @@ pub struct Header<'a> {
     pub value: Option<Text<'a>>,
 }
 
-/// Bytes that are usually text. In JSON a string if they are UTF-8, else base64 in an object that names the encoding.
+/// Bytes that are usually text. In JSON a string if they are UTF-8, else base64 in an object that names the
+/// encoding.
 #[derive(Debug, Clone, Copy)]
 pub struct Text<'a>(pub &'a [u8]);
 
@@ -105,8 +106,8 @@ enum Piece {
 }
 
 impl Pattern {
-    /// Parses a format: `%t` topic, `%p` partition, `%o` offset, `%T` timestamp, `%k` key, `%K` its length (-1 if null), `%s` value, `%S`
-    /// its length, `%h` headers, `%%`; `\n`, `\t`, `\r`, `\0`, `\\`, `\xHH`.
+    /// Parses a format: `%t` topic, `%p` partition, `%o` offset, `%T` timestamp, `%k` key, `%K` its length
+    /// (-1 if null), `%s` value, `%S` its length, `%h` headers, `%%`; `\n`, `\t`, `\r`, `\0`, `\\`, `\xHH`.
     pub fn parse(text: &str) -> Result<Self, String> {
         let mut pieces = Vec::new();
         let mut literal = Vec::new();
@@ -289,7 +290,11 @@ mod tests {
         let binary = RecordView { key: Some(Text(&[0xff])), ..record() };
         assert_eq!(
             serde_json::to_string(&binary).unwrap(),
-            r#"{"topic":"orders","partition":2,"offset":7,"timestamp":1000,"timestamp_type":"CreateTime","key":{"base64":"/w=="},"value":"hi","headers":[{"key":"a","value":"1"},{"key":"a","value":null}]}"#
+            concat!(
+                r#"{"topic":"orders","partition":2,"offset":7,"timestamp":1000,"#,
+                r#""timestamp_type":"CreateTime","key":{"base64":"/w=="},"value":"hi","#,
+                r#""headers":[{"key":"a","value":"1"},{"key":"a","value":null}]}"#,
+            )
         );
     }
 }

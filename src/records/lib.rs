@@ -1,7 +1,9 @@
-//! The code that each record passes in the commands and the web UI: reading, printing, searching, producing, and checking segment files.
+//! The code that each record passes in the commands and the web UI: reading, printing, searching, producing,
+//! and checking segment files.
 //!
-//! This crate is optimised, and its callers are not. The body of a generic function or of an `async fn` is compiled in the crate that uses
-//! it. So every loop over records is entered through a plain function without generics, which returns a boxed future if it waits.
+//! This crate is optimised, and its callers are not. The body of a generic function or of an `async fn` is
+//! compiled in the crate that uses it. So every loop over records is entered through a plain function without
+//! generics, which returns a boxed future if it waits.
 //!
 //! Read first: [`reading`], then [`printer`] and [`produce`].
 #![cfg(unix)]

@@ -43,7 +43,8 @@ pub trait Sink {
         false
     }
 
-    /// Whether it does without the rest of a partition after this error. Otherwise the fetch is repeated, or the reading fails.
+    /// Whether it does without the rest of a partition after this error. Otherwise the fetch is repeated, or
+    /// the reading fails.
     fn gives_up(&mut self, _partition: i32, _error: &Error) -> bool {
         false
     }
@@ -107,7 +108,8 @@ impl<S: Sink> TopicReader<S> {
         self.ends.is_some() && !self.next.keys().any(|partition| self.wants(*partition))
     }
 
-    /// Whether a leader has more of the wanted records. It returns none while it downloads them from the bucket.
+    /// Whether a leader has more of the wanted records. It returns none while it downloads them from the
+    /// bucket.
     pub fn is_behind(&self) -> bool {
         self.next.iter().any(|(index, next)| {
             self.wants(*index) && self.high_watermarks.get(index).is_some_and(|end| next < end)
@@ -174,7 +176,8 @@ impl<S: Sink> TopicReader<S> {
         gives_up
     }
 
-    /// Reads a response. Returns true if the metadata is stale. A read with an end gives up after `timeout` of storage errors.
+    /// Reads a response. Returns true if the metadata is stale. A read with an end gives up after `timeout`
+    /// of storage errors.
     async fn read(
         &mut self,
         response: &FetchResponse,
@@ -264,7 +267,8 @@ impl<S: Sink> TopicReader<S> {
         damage.map_or(Ok(()), |error| Err(self.corrupt(index, position, error)))
     }
 
-    /// Passes on the records of a batch from the offset `next` on, up to the limits. Returns the offset of the first record beyond them.
+    /// Passes on the records of a batch from the offset `next` on, up to the limits. Returns the offset of
+    /// the first record beyond them.
     async fn read_batch(
         &mut self,
         partition: i32,

@@ -19,8 +19,9 @@ pub enum TransactionState {
     Unknown,
 }
 
-/// The state for each batch; `None` for markers and batches outside of transactions. `aborted` is what a fetch with `read_committed` has
-/// returned: producer ids with the first offsets of their aborted transactions.
+/// The state for each batch; `None` for markers and batches outside of transactions. `aborted` is what a
+/// fetch with `read_committed` has returned: producer ids with the first offsets of their aborted
+/// transactions.
 pub fn states(
     batches: &[(BatchHeader, Bytes)],
     last_stable_offset: i64,

@@ -1,5 +1,5 @@
-//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and holds back those that need it.
-//! The rest continue.
+//! Executes a plan, or lets the cluster validate it. A change that fails gets its error, and holds back those
+//! that need it. The rest continue.
 
 use std::time::Duration;
 
@@ -16,7 +16,8 @@ use super::plan::{Change, Plan, Step, alter_same_topic, hold_back_dependents};
 
 /// The most changes in one request.
 const BATCH_MAX: usize = 100;
-/// How often, and at which interval, a broker is asked until it shows new partitions. Apache Kafka responds before it shows them.
+/// How often, and at which interval, a broker is asked until it shows new partitions. Apache Kafka responds
+/// before it shows them.
 const POLLS: (usize, Duration) = (100, Duration::from_millis(100));
 
 /// Whether the remaining changes of a plan are still sent to the cluster.
@@ -40,7 +41,8 @@ impl Progress {
     }
 }
 
-/// Makes the changes, and calls `done` after each. With `owners`, the claims of `owner` are stored after each request.
+/// Makes the changes, and calls `done` after each. With `owners`, the claims of `owner` are stored after each
+/// request.
 pub async fn apply_plan(
     peer: &mut BrokerConn,
     plan: &mut Plan,
@@ -100,7 +102,8 @@ fn errors(changes: &[Change]) -> usize {
     changes.iter().filter(|change| change.error.is_some()).count()
 }
 
-/// Tries the changes of the topics that need several requests or come with new defaults, so that a refusal comes before the first change.
+/// Tries the changes of the topics that need several requests or come with new defaults, so that a refusal
+/// comes before the first change.
 async fn validate_topics(
     peer: &mut BrokerConn,
     plan: &mut Plan,
@@ -130,8 +133,8 @@ fn refuse(changes: &mut [Change], error: &AdminError) {
     }
 }
 
-/// Gives the changes that the cluster would refuse their errors, and changes nothing. No request can try a change of users or ACLs, or
-/// a deletion.
+/// Gives the changes that the cluster would refuse their errors, and changes nothing. No request can try a
+/// change of users or ACLs, or a deletion.
 pub async fn validate(peer: &mut BrokerConn, plan: &mut Plan, present: &Current) -> Result<(), AdminError> {
     let mut untried = 0;
     for changes in requests(&mut plan.changes) {
@@ -202,7 +205,8 @@ fn config_values(changes: &[Change]) -> impl Iterator<Item = (&str, Option<&str>
     })
 }
 
-/// Gives an error to the removals of what another owner has listed since the plan was made. A person may take long to confirm.
+/// Gives an error to the removals of what another owner has listed since the plan was made. A person may take
+/// long to confirm.
 async fn keep_newly_listed(
     peer: &mut BrokerConn,
     changes: &mut [Change],
@@ -280,7 +284,8 @@ async fn create_topics(
     Ok(ids.collect())
 }
 
-/// Begins the moves that give each partition this many replicas. The inner error says why no brokers were found for them.
+/// Begins the moves that give each partition this many replicas. The inner error says why no brokers were
+/// found for them.
 async fn set_replicas(
     peer: &mut BrokerConn,
     name: &str,

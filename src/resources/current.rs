@@ -1,4 +1,5 @@
-//! Reads the current state of a cluster, but only what is needed: a user who manages topics need not have permission to list users.
+//! Reads the current state of a cluster, but only what is needed: a user who manages topics need not have
+//! permission to list users.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -29,7 +30,8 @@ pub struct Current {
     pub brokers: Vec<Candidate>,
     pub topics: BTreeMap<String, CurrentTopic>,
     pub users: Users,
-    /// Whether a user has the password in the files, where the caller has found that out: no request returns it.
+    /// Whether a user has the password in the files, where the caller has found that out: no request returns
+    /// it.
     pub has_password: BTreeMap<String, bool>,
     pub acls: BTreeSet<Acl>,
     pub quotas: Quotas,

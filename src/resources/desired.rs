@@ -169,8 +169,8 @@ fn once<T>(what: impl std::fmt::Display, earlier: Option<T>) -> Result<(), Strin
 fn configs(of: &Resource, config: BTreeMap<String, Value>) -> Result<Configs, String> {
     let known = if *of == Resource::AllBrokers { &BROKER_KEYS } else { &TOPIC_KEYS };
     let checked = config.into_iter().map(|(name, value)| {
-        let text =
-            text_of(&value).ok_or_else(|| format!("spec.config: {name} needs a string, a number or a list"))?;
+        let text = text_of(&value)
+            .ok_or_else(|| format!("spec.config: {name} needs a string, a number or a list"))?;
         let Some(key) = known.get(&name) else {
             return match known.misspelt(&name) {
                 Some(meant) => Err(format!("spec.config: {name} is not a key: did you mean {meant}?")),
@@ -178,7 +178,10 @@ fn configs(of: &Resource, config: BTreeMap<String, Value>) -> Result<Configs, St
             };
         };
         if key.sensitive() || key.update == Update::ReadOnly {
-            return Err(format!("spec.config: {name} belongs in the configuration file or the environment variables of each broker"));
+            return Err(format!(
+                "spec.config: {name} belongs in the configuration file or the environment variables of each \
+                 broker"
+            ));
         }
         let value = value::parse(key, &text).or_else(|_| value::parse_human(key, &text));
         let value = value.map_err(|rule| format!("spec.config: {name} is {text:?}: it {rule}"))?;

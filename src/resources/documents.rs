@@ -1,4 +1,5 @@
-//! The format of the files: Strimzi's `KafkaTopic` and `KafkaUser`, and `ClusterSettings` for what these cannot say.
+//! The format of the files: Strimzi's `KafkaTopic` and `KafkaUser`, and `ClusterSettings` for what these
+//! cannot say.
 
 use std::collections::BTreeMap;
 

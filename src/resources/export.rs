@@ -70,8 +70,8 @@ pub fn left_out(present: &Current) -> Vec<String> {
         ("the unknown quotas", quotas.collect()),
     ];
     let found = found.into_iter().filter(|(_, names)| !names.is_empty());
-    let always = "records, offsets and settings of groups, settings of single brokers, which brokers have the replicas, delegation tokens, \
-        and owners for --prune";
+    let always = "records, offsets and settings of groups, settings of single brokers, which brokers have \
+        the replicas, delegation tokens, and owners for --prune";
     found
         .map(|(what, names)| format!("{what} {}", some_of(&names, ", ")))
         .chain([always.to_owned()])

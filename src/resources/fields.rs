@@ -1,5 +1,5 @@
-//! Checks the unknown fields of a document. Unless such a field is known to mean nothing here, it is an error: its writer has
-//! meant something by it, and a default would apply instead.
+//! Checks the unknown fields of a document. Unless such a field is known to mean nothing here, it is an
+//! error: its writer has meant something by it, and a default would apply instead.
 
 use ketcd_config::registry::{BROKER_KEYS, TOPIC_KEYS, misspelt};
 use serde_json::Value;
@@ -30,9 +30,10 @@ const IGNORED_FIELDS: &[&[&str]] = &[
 ];
 
 /// The names of the fields that are read, for hints.
-const FIELDS: &str = "apiVersion kind metadata annotations labels spec topicName userName partitions replicas config authentication \
-    authorization quotas acls type password valueFrom secretKeyRef principal resource name patternType operations host user clientId \
-    producerByteRate consumerByteRate requestPercentage controllerMutationRate connectionCreationRate";
+const FIELDS: &str = "apiVersion kind metadata annotations labels spec topicName userName partitions \
+    replicas config authentication authorization quotas acls type password valueFrom secretKeyRef principal \
+    resource name patternType operations host user clientId producerByteRate consumerByteRate \
+    requestPercentage controllerMutationRate connectionCreationRate";
 
 /// Names that other programs have for a field.
 const OTHER_NAMES: [(&str, &str); 5] = [

@@ -226,7 +226,8 @@ fn is_kustomization(file: &str, document: &Value) -> bool {
     is_named && document.get("kind").is_none()
 }
 
-/// Fails if Kustomize would make other documents of the files than they have. A patch that is read as a whole topic removes its settings.
+/// Fails if Kustomize would make other documents of the files than they have. A patch that is read as a whole
+/// topic removes its settings.
 fn check_kustomization(document: &Value) -> Result<(), String> {
     let is_set = |field: &&&str| {
         document.get(**field).is_some_and(|value| !value.is_null() && *value != Value::Array(Vec::new()))

@@ -1,5 +1,5 @@
-//! Decides by a document's `apiVersion`, `kind` and annotations what is done with it. In doubt it is an error: with `--prune`, what an
-//! ignored document lists would be deleted.
+//! Decides by a document's `apiVersion`, `kind` and annotations what is done with it. In doubt it is an
+//! error: with `--prune`, what an ignored document lists would be deleted.
 
 use ketcd_config::registry::misspelt;
 use serde_json::Value;

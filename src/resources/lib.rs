@@ -1,7 +1,8 @@
-//! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller applies.
+//! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller
+//! applies.
 //!
-//! [`files`] reads what is [`Desired`], [`current`] what a cluster has, [`plan`] compares the two, and [`changes`] carries the plan out.
-//! [`owners`] knows what `--prune` may delete.
+//! [`files`] reads what is [`Desired`], [`current`] what a cluster has, [`plan`] compares the two, and
+//! [`changes`] carries the plan out. [`owners`] knows what `--prune` may delete.
 //!
 //! Read first: [`plan`], then [`documents`].
 #![cfg(unix)]

@@ -1,7 +1,8 @@
 //! Compares the files with a cluster. Pure.
 //!
-//! A list that the files have is complete: a topic's `config`, a user's `acls` and `quotas` lose what it lacks. Everything else that the
-//! files do not mention stays, unless it is pruned: see [`owners`](super::owners).
+//! A list that the files have is complete: a topic's `config`, a user's `acls` and `quotas` lose what it
+//! lacks. Everything else that the files do not mention stays, unless it is pruned: see
+//! [`owners`](super::owners).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -112,8 +113,9 @@ impl Change {
         }
     }
 
-    /// Whether it must not be made without `other`. If a setting moves between a topic and the brokers' default, half of that would give the
-    /// topic an unintended value, such as a short retention. Keys are not compared, because the refused one may be misspelt.
+    /// Whether it must not be made without `other`. If a setting moves between a topic and the brokers'
+    /// default, half of that would give the topic an unintended value, such as a short retention. Keys are
+    /// not compared, because the refused one may be misspelt.
     fn needs(&self, other: &Self) -> bool {
         if self.is_of_broker_config() {
             return other.is_of_broker_config()
@@ -145,7 +147,8 @@ impl Change {
         self.altered_topic().map(subject::topic)
     }
 
-    /// Finds the change again in a later plan for the same files. It is another change if somebody has set the value meanwhile.
+    /// Finds the change again in a later plan for the same files. It is another change if somebody has set
+    /// the value meanwhile.
     pub fn key(&self) -> String {
         match &self.step {
             Step::Config(..) | Step::Quota(..) => self.to_string(),
@@ -156,7 +159,8 @@ impl Change {
     }
 }
 
-/// If one of these changes of a topic has an error, the others get one too. A file that is wrong in one place may be outdated as a whole.
+/// If one of these changes of a topic has an error, the others get one too. A file that is wrong in one place
+/// may be outdated as a whole.
 fn hold_back_if_refused(changes: &mut [Change]) {
     let Some(refused) = changes.iter().find(|change| change.error.is_some()) else { return };
     let subject = refused.subject.clone();
@@ -211,7 +215,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// The changes that make the cluster look as the files say. `pruned_for`: an owner, and the claims of all.
+    /// The changes that make the cluster look as the files say. `pruned_for`: an owner, and the claims of
+    /// all.
     pub fn new(wanted: &Desired, present: &Current, pruned_for: Option<(&str, &Owners)>) -> Self {
         let mut plan = Self::default();
         for (key, new) in &wanted.broker_configs {
@@ -243,7 +248,8 @@ impl Plan {
         plan
     }
 
-    /// Moves the changes of a topic, which begin at `first`, so that it has its own value before the default changes.
+    /// Moves the changes of a topic, which begin at `first`, so that it has its own value before the default
+    /// changes.
     fn put_before_defaults_that_need_them(&mut self, first: usize) {
         let (earlier, of_topic) = self.changes.split_at(first);
         let mut added = of_topic.iter().filter(|change| change.action == Action::Add);
@@ -256,7 +262,8 @@ impl Plan {
         }
     }
 
-    /// Takes out the removal of deny ACLs that another owner lists: a user's complete `acls` must not open what that one has closed.
+    /// Takes out the removal of deny ACLs that another owner lists: a user's complete `acls` must not open
+    /// what that one has closed.
     pub fn keep_denials_of_others(&mut self, owner: &str, owners: &Owners) {
         let notes = &mut self.notes;
         self.changes.retain(|change| {
@@ -294,8 +301,8 @@ impl Plan {
         if total != had {
             let step = Step::Partitions(name.to_owned(), total);
             let change = Change::of_value(format!("topic {name}, partitions"), Some(had), Some(total), step);
-            let why = "a topic cannot get fewer partitions: their records would be lost, and keys would move. Write the present number, \
-                or copy the records to a new topic";
+            let why = "a topic cannot get fewer partitions: their records would be lost, and keys would \
+                move. Write the present number, or copy the records to a new topic";
             self.changes.push(if total < had { change.refused(why.to_owned()) } else { change });
         }
         if let Some(replicas) = wanted.replicas.map(|replicas| usize::from(replicas.unsigned_abs()))
@@ -331,8 +338,8 @@ impl Plan {
             let change = Change::of_value(subject, old, new, Step::Config(of, key.to_owned()));
             // The file may be older than the topic's tiering.
             let was_tiered = key == tiers::ENABLE && old.is_some_and(is_true);
-            let why = "that would delete the topic's records in the bucket. Write true to keep them. To delete them, write false and \
-                 remote.log.delete.on.disable: true";
+            let why = "that would delete the topic's records in the bucket. Write true to keep them. To \
+                delete them, write false and remote.log.delete.on.disable: true";
             self.changes.push(if was_tiered && new.is_none() { change.refused(why.into()) } else { change });
         }
     }
@@ -353,7 +360,8 @@ impl Plan {
         }
     }
 
-    /// In this order, a client never has a permission between two changes that it has neither before nor after them.
+    /// In this order, a client never has a permission between two changes that it has neither before nor
+    /// after them.
     fn acls(&mut self, wanted: &Desired, present: &Current) {
         let denies = |(_, entry): &&Acl| entry.permission == Permission::Deny;
         let (new_denials, new_allows): (Vec<_>, Vec<_>) =
@@ -397,7 +405,8 @@ impl Plan {
         }
         if !not_compared.is_empty() {
             self.notes.push(format!(
-                "the passwords of {} stay: only a listener with SCRAM can tell whether they differ; --set-passwords sets them",
+                "the passwords of {} stay: only a listener with SCRAM can tell whether they differ; \
+                 --set-passwords sets them",
                 not_compared.join(", ")
             ));
         }

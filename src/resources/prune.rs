@@ -10,7 +10,8 @@ use super::plan::{Action, Change, Plan, Step};
 use super::{Desired, some_of, subject};
 
 impl Plan {
-    /// Adds the removal of what `owner` has made or taken over and no owner lists. What stays although it has made it gets a note.
+    /// Adds the removal of what `owner` has made or taken over and no owner lists. What stays although it has
+    /// made it gets a note.
     pub(super) fn prune(&mut self, wanted: &Desired, present: &Current, owner: &str, owners: &Owners) {
         let listed = listings(wanted, present);
         let identities = identities(present);
@@ -37,7 +38,8 @@ impl Plan {
         }
         for (other, subjects) in of_others {
             self.notes.push(format!(
-                "not pruned, because the files of owner {other} list it, until an apply --prune of that owner finds that they do not: {}",
+                "not pruned, because the files of owner {other} list it, until an apply --prune of that \
+                 owner finds that they do not: {}",
                 some_of(&subjects, "; ")
             ));
         }
@@ -54,7 +56,8 @@ fn removals(wanted: &Desired, present: &Current) -> Vec<Change> {
     for (entity, quotas) in present.quotas.iter().filter(|(entity, _)| !wanted.quotas.contains_key(entity)) {
         all.quotas(entity, quotas, &BTreeMap::new());
     }
-    // Whoever has created an internal topic, the brokers keep the offsets and transactions of all clients in it.
+    // Whoever has created an internal topic, the brokers keep the offsets and transactions of all clients in
+    // it.
     for (name, topic) in present.topics.iter().filter(|(_, topic)| !topic.is_internal) {
         all.add(Action::Remove, subject::topic(name), Step::DeleteTopic(name.clone(), topic.id));
     }

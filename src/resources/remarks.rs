@@ -22,7 +22,8 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Desired, present: &Current) ->
     for name in &wanted.described_users {
         if let Some(rules) = rules.get(&Principal::user(name).to_string()) {
             notes.push(format!(
-                "user {name} keeps its ACLs: its file has no authorization; authorization: {{acls: []}} removes them: {}",
+                "user {name} keeps its ACLs: its file has no authorization; authorization: {{acls: []}} \
+                 removes them: {}",
                 some_of(rules, "; ")
             ));
         }
@@ -52,14 +53,16 @@ pub(super) fn kept_by_users(plan: &Plan, wanted: &Desired, present: &Current) ->
             && !removed.contains(&subject::user(login))
         {
             notes.push(format!(
-                "user {login} keeps its password: its file has no scram-sha-512; ketcd user delete {login} removes it"
+                "user {login} keeps its password: its file has no scram-sha-512; ketcd user delete {login} \
+                 removes it"
             ));
         }
     }
     notes
 }
 
-/// Warns of the topics that the files leave with no more replicas than `min.insync.replicas`, unless they are so already.
+/// Warns of the topics that the files leave with no more replicas than `min.insync.replicas`, unless they are
+/// so already.
 pub(super) fn without_spare_replicas(wanted: &Desired, present: &Current) -> Vec<String> {
     let mut topics: BTreeMap<String, Vec<&String>> = BTreeMap::new();
     for (name, topic) in &wanted.topics {

@@ -1,4 +1,5 @@
-//! The names of the objects that files can list. Clusters store them with the owners of each object, so they must stay as they are.
+//! The names of the objects that files can list. Clusters store them with the owners of each object, so they
+//! must stay as they are.
 
 use ketcd_base::types::quota::QuotaEntity;
 use ketcd_security::authorizer::{ANY, Acl, PatternType};

@@ -1,6 +1,7 @@
 //! Splits a text of YAML or JSON into documents.
 //!
-//! A key that appears twice is reported with its document instead of failing the text, because it matters only in a document that is used.
+//! A key that appears twice is reported with its document instead of failing the text, because it matters
+//! only in a document that is used.
 
 use std::fmt;
 
@@ -43,7 +44,8 @@ pub fn split(text: &str) -> Result<Vec<Parsed>, String> {
 }
 
 impl Parsed {
-    /// The documents of a list, or else the document itself. A list with a duplicate key of its own stays whole, and is refused later.
+    /// The documents of a list, or else the document itself. A list with a duplicate key of its own stays
+    /// whole, and is refused later.
     fn items(mut self) -> Vec<Self> {
         if self.value.is_null() {
             return Vec::new();

@@ -12,7 +12,8 @@ use super::{Loaded, SchemaError, SchemaId};
 
 /// How long a failure is repeated without asking the registry.
 pub const FAILURE_KEPT: Duration = Duration::from_secs(10);
-/// The most ids, and the most bytes of schema text. Beyond either, the cache starts anew: few clusters use so many schemas at once.
+/// The most ids, and the most bytes of schema text. Beyond either, the cache starts anew: few clusters use so
+/// many schemas at once.
 pub const IDS_MAX: usize = 1000;
 const BYTES_MAX: usize = 4 << 20;
 

@@ -1,4 +1,5 @@
-//! Reads the JSON that is to be encoded: the reverse of [`super::json`]. Numbers stay text until their type is known, so none is rounded.
+//! Reads the JSON that is to be encoded: the reverse of [`super::json`]. Numbers stay text until their type
+//! is known, so none is rounded.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -10,7 +11,8 @@ use serde_json::value::RawValue;
 
 use super::json::{DECIMAL_MAX, DEPTH_MAX, from_hex};
 
-/// The most bytes that are read for one record. A value is read again for each level around it, and for each type that is tried.
+/// The most bytes that are read for one record. A value is read again for each level around it, and for each
+/// type that is tried.
 const WORK_MAX: usize = 64 << 20;
 /// What a value costs beside its bytes.
 const WORK_PER_VALUE: usize = 128;

@@ -5,7 +5,8 @@ use apache_avro::BigDecimal;
 use serde::Serialize;
 use serde_json::value::RawValue;
 
-/// The most JSON of one record. A few bytes can stand for much: every item of an array repeats the names of its fields.
+/// The most JSON of one record. A few bytes can stand for much: every item of an array repeats the names of
+/// its fields.
 const BYTES_MAX: usize = 8 << 20;
 /// Readers of JSON have limits too; that of `serde_json` is 128.
 pub const DEPTH_MAX: usize = 64;
@@ -56,7 +57,8 @@ impl JsonWriter {
         }
     }
 
-    /// Writes text as it is, and other bytes as `0x` and hex. Text that looks like hex is written as hex too, so that it can be read back.
+    /// Writes text as it is, and other bytes as `0x` and hex. Text that looks like hex is written as hex too,
+    /// so that it can be read back.
     pub fn bytes(&mut self, bytes: &[u8]) -> Result<()> {
         let is_unprintable = |c: char| c.is_control() && !c.is_ascii_whitespace();
         match str::from_utf8(bytes) {
@@ -72,7 +74,8 @@ impl JsonWriter {
         self.value(number.to_plain_string())
     }
 
-    /// Copies JSON without its white space. Parsing it into values would change the order of fields and round numbers.
+    /// Copies JSON without its white space. Parsing it into values would change the order of fields and round
+    /// numbers.
     pub fn compact(&mut self, json: &[u8]) -> Result<()> {
         let mut is_in_string = false;
         let mut is_escaped = false;

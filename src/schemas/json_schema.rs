@@ -1,6 +1,7 @@
 //! Checks JSON against a JSON Schema. What is not checked allows everything.
 //!
-//! Validating crates have no limit of steps or depth, so a schema with many `$ref` could overflow the broker's stack.
+//! Validating crates have no limit of steps or depth, so a schema with many `$ref` could overflow the
+//! broker's stack.
 
 use std::cell::Cell;
 use std::collections::HashSet;

@@ -1,7 +1,8 @@
-//! Shows Avro, Protobuf and JSON records as JSON and makes them of JSON, with the schemas of a registry that has Confluent's API.
+//! Shows Avro, Protobuf and JSON records as JSON and makes them of JSON, with the schemas of a registry that
+//! has Confluent's API.
 //!
-//! This runs in the broker's process, and any client may have written the records and the schemas. So sizes, depths and times have limits,
-//! and whatever exceeds one is an error of that record alone.
+//! This runs in the broker's process, and any client may have written the records and the schemas. So sizes,
+//! depths and times have limits, and whatever exceeds one is an error of that record alone.
 //!
 //! - [`wire`] finds the id of a schema in a record
 //! - [`registry`] fetches a schema with its references, and [`cache`] keeps the result
@@ -152,7 +153,8 @@ impl Decoder {
         Some(Decoded { id: framed.id, content: json.map_or_else(Content::Error, Content::Json) })
     }
 
-    /// The encoder for the latest schema of a subject, which is not cached. `None` if the registry has no such subject.
+    /// The encoder for the latest schema of a subject, which is not cached. `None` if the registry has no
+    /// such subject.
     pub async fn encoder(
         &self,
         subject: &str,

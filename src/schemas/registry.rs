@@ -207,7 +207,8 @@ fn cause_of(error: &FetchError) -> Cause {
     }
 }
 
-/// A registry says what it lacks by a code such as 40403. Any other content, or none, comes from a proxy or from a wrong path.
+/// A registry says what it lacks by a code such as 40403. Any other content, or none, comes from a proxy or
+/// from a wrong path.
 fn is_wrong_server(content: &[u8]) -> bool {
     let Ok(error) = serde_json::from_slice::<serde_json::Value>(content) else { return true };
     let code = error.get("error_code").and_then(serde_json::Value::as_u64);
@@ -235,7 +236,8 @@ fn add_in_order(
     files.push((name, file.schema));
 }
 
-/// The URL without `USER:PASSWORD@`, and that login. The last `@` ends it, because people do not escape their passwords.
+/// The URL without `USER:PASSWORD@`, and that login. The last `@` ends it, because people do not escape their
+/// passwords.
 pub fn split_login(url: &str) -> (String, Option<Secret>) {
     let Some((before, server)) = url.rsplit_once('@') else { return (url.to_owned(), None) };
     let (scheme, login) = before.split_once("://").unwrap_or(("", before));

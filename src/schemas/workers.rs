@@ -6,7 +6,8 @@ use std::sync::LazyLock;
 use tokio::runtime::{Builder, Runtime};
 use tokio_util::task::AbortOnDropHandle;
 
-/// Parsers and decoders are recursive. This is several times what their limits of depth need in a build without optimisation.
+/// Parsers and decoders are recursive. This is several times what their limits of depth need in a build
+/// without optimisation.
 const STACK_BYTES: usize = 32 << 20;
 
 pub static PARSERS: Workers = Workers::new();

@@ -1,4 +1,5 @@
-//! Caches the operations that the client of a connection was allowed, so that most requests need not search the ACLs.
+//! Caches the operations that the client of a connection was allowed, so that most requests need not search
+//! the ACLs.
 
 use std::sync::Arc;
 

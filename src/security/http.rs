@@ -1,4 +1,5 @@
-//! Fetches tokens, the public keys of their provider and the schemas of a registry, with the HTTP client that tiered storage has too.
+//! Fetches tokens, the public keys of their provider and the schemas of a registry, with the HTTP client that
+//! tiered storage has too.
 //!
 //! [`net`] chooses the address, and the certificates are checked as those of brokers are.
 

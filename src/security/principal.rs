@@ -188,8 +188,9 @@ mod tests {
     /// The examples of Kafka's documentation (KIP-371).
     #[test]
     fn rules_of_kafkas_documentation_give_its_names() {
-        let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/,\n RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L,\
-                     RULE:^.*[Cc][Nn]=([a-zA-Z0-9.]*).*$/$1/L,DEFAULT";
+        let rules = "RULE:^CN=(.*?),OU=ServiceUsers.*$/$1/,\n \
+            RULE:^CN=(.*?),OU=(.*?),O=(.*?),L=(.*?),ST=(.*?),C=(.*?)$/$1@$2/L,RULE:^.*[Cc][Nn]=\
+            ([a-zA-Z0-9.]*).*$/$1/L,DEFAULT";
         let rules = MappingRules::parse(rules).unwrap();
         for (name, user) in [
             ("CN=serviceuser,OU=ServiceUsers,O=Unknown,L=Unknown,ST=Unknown,C=Unknown", "serviceuser"),

@@ -24,7 +24,8 @@ impl Secret {
     }
 }
 
-/// The password in the text of a file: without white space at its end, which editors add and files with client settings cannot have.
+/// The password in the text of a file: without white space at its end, which editors add and files with
+/// client settings cannot have.
 pub fn password_in(text: &str) -> &str {
     text.trim_end()
 }

@@ -23,7 +23,8 @@ pub fn socket(stream: &Stream) -> &TcpStream {
     }
 }
 
-/// Registers the socket with the runtime of this thread instead of its present one. After an error it stays with that one.
+/// Registers the socket with the runtime of this thread instead of its present one. After an error it stays
+/// with that one.
 pub fn move_to_this_runtime(stream: &mut Stream) -> io::Result<()> {
     let socket = match stream {
         Plain(socket) => socket,

@@ -1,4 +1,5 @@
-//! Subjects of certificates as Java prints them (`X500Principal.getName`): Kafka's ACLs contain names in this form.
+//! Subjects of certificates as Java prints them (`X500Principal.getName`): Kafka's ACLs contain names in this
+//! form.
 
 use std::fmt::Write as _;
 

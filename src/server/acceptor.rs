@@ -27,17 +27,19 @@ use super::listener::ServerError;
 use super::options::{ListenerOptions, ServerOptions};
 use super::runtimes::DataRuntimes;
 
-/// Pause after an accept error such as EMFILE: the connection stays in the queue, so another accept would fail at
-/// once.
+/// Pause after an accept error such as EMFILE: the connection stays in the queue, so another accept would
+/// fail at once.
 const ERROR_BACKOFF: Duration = Duration::from_millis(100);
 
-/// Maximum size of unsent data in the kernel per connection. The kernel may buffer as much again for data in flight.
+/// Maximum size of unsent data in the kernel per connection. The kernel may buffer as much again for data in
+/// flight.
 const UNSENT_BYTES_MAX: u32 = 512 << 10;
 
 /// Minimum time between two log lines about accept errors.
 const ERROR_LINE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Starts the acceptor thread on the bound sockets of each listener. It ends when `stop` fires, and closes them.
+/// Starts the acceptor thread on the bound sockets of each listener. It ends when `stop` fires, and closes
+/// them.
 pub(super) fn start(
     sockets: Vec<Vec<TcpListener>>,
     shared: Arc<ServerState>,
@@ -94,7 +96,8 @@ impl Acceptor {
         }
     }
 
-    /// Counts a connection, and pauses as long as `max.connection.creation.rate` requires, or until the limits change.
+    /// Counts a connection, and pauses as long as `max.connection.creation.rate` requires, or until the
+    /// limits change.
     async fn keep_to_rate(&self) {
         let ServerOptions { clock, connection_limits, connections_burst, .. } = &self.shared.options;
         let mut limits = connection_limits.clone();

@@ -62,7 +62,8 @@ impl Admission {
         (in_all, limits.per_ip_overrides.get(&address).copied().unwrap_or(of_any))
     }
 
-    /// Counts a new connection on the data runtime with the counter `of_runtime`. The limit for all does not hold for a protected listener.
+    /// Counts a new connection on the data runtime with the counter `of_runtime`. The limit for all does not
+    /// hold for a protected listener.
     pub(super) fn admit(
         self: &Arc<Self>,
         address: IpAddr,

@@ -2,15 +2,16 @@
 //!
 //! Only received bytes count, not announced lengths. These rules prevent one client from blocking the others:
 //!
-//! - **Small requests pass.** The first [`OWN_BYTES`] in flight on a connection are outside of the budget and never
-//!   wait. So heartbeats and a follower's fetches always get through, and so do the responses that depend on them.
-//! - **Three pools.** Fetch requests, other frames of up to [`ORDINARY_BYTES`] and longer ones use separate pools. Without
-//!   the first one, producers with acks=all could hold all memory while they wait for a follower whose Fetch request
-//!   waits for memory.
-//! - **Quotas.** Partially received frames use at most 3/4 of the open part of a pool, those of one address 1/2, and a
-//!   single one 1/4. Beyond that a frame needs an assured piece, as if the open part were full.
-//! - **No deadlock** between partially received frames: see [`ketcd_base::types::memory`]. The deadline of a frame bounds
-//!   how long it holds an assured piece, and the time limits of the handler bound its request.
+//! - **Small requests pass.** The first [`OWN_BYTES`] in flight on a connection are outside of the budget and
+//!   never wait. So heartbeats and a follower's fetches always get through, and so do the responses that
+//!   depend on them.
+//! - **Three pools.** Fetch requests, other frames of up to [`ORDINARY_BYTES`] and longer ones use separate
+//!   pools. Without the first one, producers with acks=all could hold all memory while they wait for a
+//!   follower whose Fetch request waits for memory.
+//! - **Quotas.** Partially received frames use at most 3/4 of the open part of a pool, those of one address
+//!   1/2, and a single one 1/4. Beyond that a frame needs an assured piece, as if the open part were full.
+//! - **No deadlock** between partially received frames: see [`ketcd_base::types::memory`]. The deadline of a
+//!   frame bounds how long it holds an assured piece, and the time limits of the handler bound its request.
 //! - **Slow frames time out earlier** while other connections wait for memory.
 
 use std::sync::Arc;
@@ -161,8 +162,8 @@ impl FrameMemory {
         self.pool.memory.waiting() > 0
     }
 
-    /// How many more bytes may be received of a frame of `length` from `address`, of which `arrived` have arrived.
-    /// Call [`FrameMemory::received`] after the read.
+    /// How many more bytes may be received of a frame of `length` from `address`, of which `arrived` have
+    /// arrived. Call [`FrameMemory::received`] after the read.
     pub(super) fn poll_room(
         &mut self,
         cx: &mut Context<'_>,
@@ -187,7 +188,8 @@ impl FrameMemory {
         Poll::Ready(self.covered_bytes - arrived)
     }
 
-    /// Updates the reservation after a read: `arrived` bytes of the frame have arrived, and unused memory is released.
+    /// Updates the reservation after a read: `arrived` bytes of the frame have arrived, and unused memory is
+    /// released.
     pub(super) fn received(&mut self, arrived: usize) {
         if !self.held.is_assured() {
             self.held.shrink(self.covered_bytes.saturating_sub(arrived));

@@ -1,9 +1,10 @@
 //! Splits the byte stream of a socket into frames.
 //!
-//! Small frames share one receive buffer, which is freed when it is empty, so that an idle connection uses no memory.
-//! Each one is copied into its own allocation, so that a handler that keeps a slice of it (e.g. the topic name of a
-//! waiting fetch) does not keep the whole buffer. Large frames are received directly into their own buffer. So record
-//! batches are not copied again, and the allocator aligns such buffers to pages, where the kernel copies fastest.
+//! Small frames share one receive buffer, which is freed when it is empty, so that an idle connection uses no
+//! memory. Each one is copied into its own allocation, so that a handler that keeps a slice of it (e.g. the
+//! topic name of a waiting fetch) does not keep the whole buffer. Large frames are received directly into
+//! their own buffer. So record batches are not copied again, and the allocator aligns such buffers to pages,
+//! where the kernel copies fastest.
 
 use std::io;
 use std::pin::pin;
@@ -15,16 +16,16 @@ use tokio::io::{AsyncRead, AsyncReadExt};
 /// Size of a read while frames are small.
 const SMALL_READ_BYTES: usize = 64 << 10;
 
-/// Frames of at least this length get their own buffer and are not copied. Smaller ones are, so that a waiting fetch does not hold a whole
-/// read.
+/// Frames of at least this length get their own buffer and are not copied. Smaller ones are, so that a
+/// waiting fetch does not hold a whole read.
 const LARGE_FRAME_BYTES: usize = 16 << 10;
 
-/// Up to this length a frame is allocated in one piece. Longer ones from an unknown client grow as their bytes arrive
-/// (rule X2).
+/// Up to this length a frame is allocated in one piece. Longer ones from an unknown client grow as their
+/// bytes arrive (rule X2).
 const TRUSTED_BYTES: usize = 64 << 10;
 
-/// A buffer that is filled to less than one part in this many is replaced by a small one when the connection becomes
-/// idle.
+/// A buffer that is filled to less than one part in this many is replaced by a small one when the connection
+/// becomes idle.
 const REST_PART: usize = 4;
 
 /// Size of the length prefix.
@@ -46,8 +47,8 @@ pub(super) struct FrameReader {
     /// Received bytes that are not split yet: frames, and perhaps a part of one, each with its length.
     arrived: BytesMut,
     large: Option<PartialFrame>,
-    /// The last frame was large, so the next one probably is too: only its head is read first, and its body gets an
-    /// aligned buffer.
+    /// The last frame was large, so the next one probably is too: only its head is read first, and its body
+    /// gets an aligned buffer.
     expects_large: bool,
     /// Length of the longest frame received from this peer, at least [`TRUSTED_BYTES`].
     trusted_bytes: usize,
@@ -75,7 +76,8 @@ impl FrameReader {
         arrived.min(length)
     }
 
-    /// The API key of the next frame, if it has arrived. That is always so if the frame has more than its head.
+    /// The API key of the next frame, if it has arrived. That is always so if the frame has more than its
+    /// head.
     pub(super) fn api_key(&self) -> Option<i16> {
         let frame = match &self.large {
             Some(large) => &large.buffer,
@@ -89,7 +91,8 @@ impl FrameReader {
         self.large.as_ref().map(|large| (large.buffer.len(), large.length))
     }
 
-    /// Takes the next frame, whose prefix is `length`, if it is complete. Use the same length until it is returned.
+    /// Takes the next frame, whose prefix is `length`, if it is complete. Use the same length until it is
+    /// returned.
     pub(super) fn take(&mut self, length: usize) -> Option<Bytes> {
         if let Some(large) = &self.large {
             if large.buffer.len() < large.length {
@@ -121,8 +124,8 @@ impl FrameReader {
         None
     }
 
-    /// Receives available data, up to a suitable buffer size, and of a long frame up to `bytes_max`. 0 bytes: the peer
-    /// has closed its sending side.
+    /// Receives available data, up to a suitable buffer size, and of a long frame up to `bytes_max`. 0 bytes:
+    /// the peer has closed its sending side.
     pub(super) fn poll_receive<S: AsyncRead + Unpin>(
         &mut self,
         cx: &mut Context<'_>,

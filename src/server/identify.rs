@@ -21,16 +21,17 @@ use super::options::ListenerSecurity;
 
 /// Time limit for the first bytes of a TLS handshake, and for SASL authentication after it (rule X5).
 pub(super) const IDENTIFIED_WITHIN: Duration = Duration::from_secs(10);
-/// Time limit for the rest of a handshake. After a restart the machines of the clients are busy too. A client that is
-/// disconnected sooner only comes again.
+/// Time limit for the rest of a handshake. After a restart the machines of the clients are busy too. A client
+/// that is disconnected sooner only comes again.
 const HANDSHAKE_WITHIN: Duration = Duration::from_secs(30);
 /// The handshakes that a data thread begins before it serves its other connections again.
 const HANDSHAKES_PER_ROUND: usize = 16;
 
 /// The clients that wait for a TLS handshake on one data thread.
 ///
-/// After a restart, the signatures for all clients may take longer than [`HANDSHAKE_WITHIN`]. If they all began at once, each would run out
-/// of time behind the others, and come again. So they wait here, where their time does not count.
+/// After a restart, the signatures for all clients may take longer than [`HANDSHAKE_WITHIN`]. If they all
+/// began at once, each would run out of time behind the others, and come again. So they wait here, where
+/// their time does not count.
 #[derive(Debug)]
 pub(super) struct HandshakeQueue(Semaphore);
 
@@ -120,8 +121,9 @@ fn handshake_failed(error: &io::Error) -> CloseEvent {
             "the client refuses this broker's certificate: check its trusted certificates, and the host name"
         }
         rustls::Error::NoCertificatesPresented => {
-            "give the client a certificate, or change ssl.client.auth; a client does not send one whose key or signature the broker \
-             cannot verify (P-521, ECDSA with SHA-512), and a Java client none from a CA outside ssl.truststore.location"
+            "give the client a certificate, or change ssl.client.auth; a client does not send one whose key \
+             or signature the broker cannot verify (P-521, ECDSA with SHA-512), and a Java client none from \
+             a CA outside ssl.truststore.location"
         }
         rustls::Error::InvalidCertificate(_) | rustls::Error::Other(_) => {
             "check the client's certificate and ssl.truststore.location"

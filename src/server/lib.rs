@@ -1,13 +1,14 @@
-//! Network server: listeners, connections, response order, the memory budget of requests, and the admin HTTP port. [`ketcd_node`] starts a whole
-//! broker around it.
+//! Network server: listeners, connections, response order, the memory budget of requests, and the admin HTTP
+//! port. [`ketcd_node`] starts a whole broker around it.
 //!
-//! One acceptor assigns sockets to data runtimes, one per core. A connection is one task: it reads frames, calls the
-//! [`Service`](ketcd_handlers::Service) for each in order, and writes the responses in the same order. No request needs its own task.
-//! While one thread has time for all of them, the connections that carry small batches share it ([`load`]).
+//! One acceptor assigns sockets to data runtimes, one per core. A connection is one task: it reads frames,
+//! calls the [`Service`](ketcd_handlers::Service) for each in order, and writes the responses in the same
+//! order. No request needs its own task. While one thread has time for all of them, the connections that
+//! carry small batches share it ([`load`]).
 //!
-//! Its other files read only the API key of a request and do not depend on topics, logs or metadata. It limits what
-//! clients can do: an announced length allocates no memory before data arrives, every queue is bounded, and a panic of
-//! a handler ends one connection.
+//! Its other files read only the API key of a request and do not depend on topics, logs or metadata. It
+//! limits what clients can do: an announced length allocates no memory before data arrives, every queue is
+//! bounded, and a panic of a handler ends one connection.
 //!
 //! Read first: [`connection`], then [`pipeline`] and [`frames`].
 #![cfg(unix)]

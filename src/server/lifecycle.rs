@@ -82,9 +82,9 @@ pub struct Stopped {
     pub cut_off: usize,
 }
 
-/// Listeners that are bound but not served yet. A broker must know its ports before it registers, and must register
-/// before it serves. Until [`BoundServer::listen`] clients are refused and try another broker immediately; after it they wait in
-/// the accept queue.
+/// Listeners that are bound but not served yet. A broker must know its ports before it registers, and must
+/// register before it serves. Until [`BoundServer::listen`] clients are refused and try another broker
+/// immediately; after it they wait in the accept queue.
 pub struct BoundServer {
     options: ServerOptions,
     listeners: Vec<BoundListener>,
@@ -110,7 +110,8 @@ impl BoundServer {
         &self.listeners
     }
 
-    /// Replaces [`ServerOptions::connection_limits`]: the dynamic configuration is known only after the registration.
+    /// Replaces [`ServerOptions::connection_limits`]: the dynamic configuration is known only after the
+    /// registration.
     pub fn with_connection_limits(mut self, limits: tokio::sync::watch::Receiver<ConnectionLimits>) -> Self {
         self.options.connection_limits = limits;
         self
@@ -188,8 +189,9 @@ impl Server {
         self.runtimes.without_response(timeout).await.is_empty()
     }
 
-    /// To be called when a disk hangs. Replaces the data threads that wait for it, and closes all connections: a request that waits for the disk
-    /// holds up the later ones of its connection. Clients connect again, and find the new leaders.
+    /// To be called when a disk hangs. Replaces the data threads that wait for it, and closes all
+    /// connections: a request that waits for the disk holds up the later ones of its connection. Clients
+    /// connect again, and find the new leaders.
     pub async fn leave_blocked_threads(&self) {
         let threads = self.runtimes.replace_blocked().await.map_err(|error| error.to_string());
         let connections = sys::socket::shut_down_accepted(&self.addresses).map_err(|error| error.to_string());
@@ -207,8 +209,9 @@ impl Server {
         }
     }
 
-    /// Stops listening, sends the responses of received requests within `grace`, closes every connection and ends the
-    /// threads. Long-waiting requests (fetches) end at their own deadline or with the grace period: wake them before.
+    /// Stops listening, sends the responses of received requests within `grace`, closes every connection and
+    /// ends the threads. Long-waiting requests (fetches) end at their own deadline or with the grace period:
+    /// wake them before.
     pub async fn shutdown(&self, grace: Duration) -> Stopped {
         self.stop_accepting.cancel();
         let grace_ms = u64::try_from(grace.as_millis()).unwrap_or(u64::MAX);
@@ -243,7 +246,8 @@ fn report_budget(scrape: &mut Scrape<'_>, budget: &Budget) {
     report! { scrape =>
         /// Memory that request frames hold now (kafka.network:type=SocketServer,name=MemoryPoolUsed)
         gauge ketcd_server_request_memory_bytes = budget.used_bytes();
-        /// The value of queued.max.request.bytes: while requests hold this much memory, the broker reads no further requests
+        /// The value of queued.max.request.bytes: while requests hold this much memory, the broker reads no
+        /// further requests
         gauge ketcd_server_request_memory_limit_bytes = budget.total_bytes();
         /// Connections whose next request waits for memory
         gauge ketcd_server_request_memory_waiting = budget.waiting();

@@ -26,7 +26,12 @@ pub enum ServerError {
         source: io::Error,
     },
     /// Another process listens on the port.
-    #[error("listener {listener}: port {} of {} is taken{}: stop it, or listen on another port", address.port(), address.ip(), by(holder.as_ref()))]
+    #[error(
+        "listener {listener}: port {} of {} is taken{}: stop it, or listen on another port",
+        address.port(),
+        address.ip(),
+        by(holder.as_ref())
+    )]
     PortTaken {
         listener: Arc<str>,
         address: SocketAddr,
@@ -35,11 +40,16 @@ pub enum ServerError {
     },
     /// The port requires root privileges.
     #[error(
-        "listener {listener}: binding {address} is not permitted: ports below 1024 need root or CAP_NET_BIND_SERVICE"
+        "listener {listener}: binding {address} is not permitted: ports below 1024 need root or \
+         CAP_NET_BIND_SERVICE"
     )]
     NotPermitted { listener: Arc<str>, address: SocketAddr },
     /// The address does not belong to this machine.
-    #[error("listener {listener}: {} is no address of this machine: bind 0.0.0.0 and put the name that clients use in advertised.listeners", address.ip())]
+    #[error(
+        "listener {listener}: {} is no address of this machine: bind 0.0.0.0 and put the name that clients \
+         use in advertised.listeners",
+        address.ip()
+    )]
     NotOurAddress { listener: Arc<str>, address: SocketAddr },
     /// Any other bind error.
     #[error("listener {listener}: cannot listen on {address}: {source}")]
@@ -70,8 +80,8 @@ pub struct BoundListener {
     pub address: SocketAddr,
 }
 
-/// Binds a listener to every address of its host. Returns the first address and all sockets, in non-blocking mode.
-/// Connections are refused until [`listen`] is called.
+/// Binds a listener to every address of its host. Returns the first address and all sockets, in non-blocking
+/// mode. Connections are refused until [`listen`] is called.
 pub(super) fn bind(options: &ListenerOptions) -> Result<(BoundListener, Vec<TcpListener>), ServerError> {
     let mut addresses = addresses_of(options)?.into_iter();
     let Some(first) = addresses.next() else { return Err(ServerError::NoListener) };
@@ -132,8 +142,8 @@ pub(super) fn open(address: SocketAddr, backlog: i32) -> Result<TcpListener, (So
     Ok(socket)
 }
 
-/// Binds `address` in non-blocking mode. `[::]` means all addresses of both families; without IPv6 in the kernel,
-/// `0.0.0.0` replaces it. Errors include the address.
+/// Binds `address` in non-blocking mode. `[::]` means all addresses of both families; without IPv6 in the
+/// kernel, `0.0.0.0` replaces it. Errors include the address.
 fn reserve(address: SocketAddr) -> Result<TcpListener, (SocketAddr, io::Error)> {
     match reserve_exactly(address) {
         Err(error) if address.is_ipv6() && address.ip().is_unspecified() && !is_taken(&error) => {

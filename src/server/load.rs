@@ -1,7 +1,9 @@
-//! Decides whether the connections that carry records share one data thread, and whether the cores are full. Pure.
+//! Decides whether the connections that carry records share one data thread, and whether the cores are full.
+//! Pure.
 //!
-//! A small batch passes the connections of its producer, its followers and its consumers. Each has a few microseconds of work, which is less
-//! than it costs to wake another thread and to fill the caches of its core. So they share a thread for as long as that has time to spare.
+//! A small batch passes the connections of its producer, its followers and its consumers. Each has a few
+//! microseconds of work, which is less than it costs to wake another thread and to fill the caches of its
+//! core. So they share a thread for as long as that has time to spare.
 
 use std::time::Duration;
 
@@ -68,7 +70,8 @@ impl Load {
 mod tests {
     use super::*;
 
-    /// Whether the load fits one thread after each interval, in which two threads have used these percents of a core together.
+    /// Whether the load fits one thread after each interval, in which two threads have used these percents of
+    /// a core together.
     fn fits(percents: impl IntoIterator<Item = u32>) -> Vec<bool> {
         let mut load = Load::default();
         let mut now = Duration::ZERO;

@@ -36,8 +36,9 @@ pub struct ListenerOptions {
     pub loopback_ipv6: bool,
     /// How its clients are identified.
     pub identification: ListenerSecurity,
-    /// Its connections are accepted beyond `max.connections` and `max.connection.creation.rate`: clients of other listeners cannot use up
-    /// the connections that brokers need (Kafka's `ConnectionQuotas.protectedListener`).
+    /// Its connections are accepted beyond `max.connections` and `max.connection.creation.rate`: clients of
+    /// other listeners cannot use up the connections that brokers need (Kafka's
+    /// `ConnectionQuotas.protectedListener`).
     pub is_protected: bool,
 }
 
@@ -67,22 +68,24 @@ pub struct ServerOptions {
     pub data_threads: usize,
     /// `socket.request.max.bytes`: the largest frame.
     pub request_bytes_max: usize,
-    /// `queued.max.request.bytes`: memory limit for the frames of all connections. When it is reached, sockets are not
-    /// read.
+    /// `queued.max.request.bytes`: memory limit for the frames of all connections. When it is reached,
+    /// sockets are not read.
     pub queued_bytes_max: usize,
-    /// Maximum number of requests in flight per connection. A request ends with the last byte of its response.
+    /// Maximum number of requests in flight per connection. A request ends with the last byte of its
+    /// response.
     pub requests_in_flight_max: usize,
-    /// Maximum size of such requests and of unsent responses per connection. The request that exceeds the limit is still
-    /// accepted.
+    /// Maximum size of such requests and of unsent responses per connection. The request that exceeds the
+    /// limit is still accepted.
     pub bytes_in_flight_max: usize,
-    /// `connections.max.idle.ms`: a connection without traffic and without pending requests is closed after this time.
+    /// `connections.max.idle.ms`: a connection without traffic and without pending requests is closed after
+    /// this time.
     pub idle_timeout: Duration,
-    /// Time limit for the rest of a frame, plus one second for each MiB of it. While others wait for its memory, the
-    /// limit is a third of that, plus one second per 10 MiB.
+    /// Time limit for the rest of a frame, plus one second for each MiB of it. While others wait for its
+    /// memory, the limit is a third of that, plus one second per 10 MiB.
     pub frame_timeout: Duration,
     /// Maximum time in which a client reads nothing of a pending response. A consumer may process records for
-    /// `max.poll.interval.ms` before it reads on. If all clients together have more than `unread_bytes_max` unread,
-    /// the limit is 1/30 of it.
+    /// `max.poll.interval.ms` before it reads on. If all clients together have more than `unread_bytes_max`
+    /// unread, the limit is 1/30 of it.
     pub unread_timeout: Duration,
     /// Memory limit for unread responses: see `unread_timeout`.
     pub unread_bytes_max: usize,
@@ -92,7 +95,8 @@ pub struct ServerOptions {
     pub connection_limits: watch::Receiver<ConnectionLimits>,
     /// A burst may accept as many connections as the rate allows in this time.
     pub connections_burst: Duration,
-    /// The size of the accept queue. After a restart all clients connect at once. Linux lowers it to `net.core.somaxconn`.
+    /// The size of the accept queue. After a restart all clients connect at once. Linux lowers it to
+    /// `net.core.somaxconn`.
     pub backlog: i32,
     pub clock: Clock,
 }

@@ -1,5 +1,5 @@
-//! The bytes that wait for the socket of a connection. Consecutive chunks are sent in one vectored write, and those that come with their
-//! file by `sendfile`, unless the connection has TLS.
+//! The bytes that wait for the socket of a connection. Consecutive chunks are sent in one vectored write, and
+//! those that come with their file by `sendfile`, unless the connection has TLS.
 
 use std::collections::VecDeque;
 use std::io::{self, ErrorKind, IoSlice};
@@ -20,7 +20,8 @@ use tokio::net::TcpStream;
 
 /// Maximum number of chunks in one write.
 const WRITE_CHUNKS_MAX: usize = 64;
-/// Fetched records were in memory when they were read. After this time in the queue they may have been evicted.
+/// Fetched records were in memory when they were read. After this time in the queue they may have been
+/// evicted.
 const RESIDENT_FOR: Duration = Duration::from_millis(500);
 
 /// Where the bytes go.

@@ -1,4 +1,5 @@
-//! The responses of a connection that are not ready. Each is a future, which the connection's task polls: this costs no task.
+//! The responses of a connection that are not ready. Each is a future, which the connection's task polls:
+//! this costs no task.
 
 use std::any::Any;
 use std::panic::AssertUnwindSafe;
@@ -33,7 +34,8 @@ impl Panicked {
 #[derive(Debug)]
 pub(super) struct RequestFrame {
     pub(super) bytes: usize,
-    /// Released when the response is ready, not when it is sent: a client that does not read must not use up the budget.
+    /// Released when the response is ready, not when it is sent: a client that does not read must not use up
+    /// the budget.
     pub(super) _memory: Option<HeldMemory>,
 }
 
@@ -67,8 +69,8 @@ impl Future for PendingResponse {
 
 #[derive(Default)]
 pub(super) struct PendingResponses {
-    /// Most connections have one at a time. In `others` it would cost an allocation, and that set wakes the task once more whenever it has
-    /// polled all its futures.
+    /// Most connections have one at a time. In `others` it would cost an allocation, and that set wakes the
+    /// task once more whenever it has polled all its futures.
     first: Option<PendingResponse>,
     others: FuturesUnordered<PendingResponse>,
 }

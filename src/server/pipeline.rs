@@ -1,7 +1,8 @@
 //! The order of requests and responses: a request starts when the earlier ones of its connection allow it
 //! ([`Concurrency`]), and responses are sent in the order of the requests.
 //!
-//! A response that is not ready immediately waits in [`PendingResponses`]. Consecutive ready responses are sent together ([`Outgoing`]).
+//! A response that is not ready immediately waits in [`PendingResponses`]. Consecutive ready responses are
+//! sent together ([`Outgoing`]).
 
 use std::collections::VecDeque;
 use std::io;
@@ -16,7 +17,8 @@ use ketcd_protocol::messages::fetch_response::FETCH_KEY;
 use super::outgoing::{Destination, Outgoing};
 use super::pending::{Panicked, PendingResponses, RequestFrame};
 
-/// The most bytes of one write, and of all writes in one poll of a connection, so that other connections are not starved.
+/// The most bytes of one write, and of all writes in one poll of a connection, so that other connections are
+/// not starved.
 pub(super) const WRITE_BYTES_MAX: usize = 1 << 20;
 
 /// A request from its start until its response is queued for the socket.
@@ -28,7 +30,8 @@ struct InFlightRequest {
     response: Option<Response>,
 }
 
-/// Memory used by a response. Fetched records are slices of mapped files, which the system can evict, unless they come from the bucket.
+/// Memory used by a response. Fetched records are slices of mapped files, which the system can evict, unless
+/// they come from the bucket.
 fn memory_bytes(api_key: i16, response: &Response) -> usize {
     if api_key == FETCH_KEY { response.remote_bytes } else { response.size_bytes() }
 }

@@ -1,6 +1,7 @@
 //! The data runtimes: threads that serve connections and must never block.
 //!
-//! They write into the page cache, and that does block when a disk hangs. Other threads then take their place.
+//! They write into the page cache, and that does block when a disk hangs. Other threads then take their
+//! place.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -23,8 +24,9 @@ use super::options::ServerOptions;
 /// A thread counts as blocked if it runs no new task for this long.
 const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 
-/// How often a runtime with traffic reports its times. That timer also saves a system call for each request that waits: when a new timer
-/// is the next one, tokio interrupts the runtime's wait for events, even from its own thread.
+/// How often a runtime with traffic reports its times. That timer also saves a system call for each request
+/// that waits: when a new timer is the next one, tokio interrupts the runtime's wait for events, even from
+/// its own thread.
 const TICK: Duration = Duration::from_millis(50);
 
 #[derive(Debug)]
@@ -32,7 +34,8 @@ pub(super) struct DataRuntime {
     pub(super) handle: Handle,
     /// Number of the open connections whose own runtime it is.
     pub(super) connections: Arc<AtomicUsize>,
-    /// Cancelled to end its connections. One per runtime, so that connections of different threads share no lock.
+    /// Cancelled to end its connections. One per runtime, so that connections of different threads share no
+    /// lock.
     pub(super) stop: CancellationToken,
     pub(super) handshakes: Arc<HandshakeQueue>,
     /// Notified when a connection runs on it.
@@ -131,7 +134,8 @@ impl DataRuntimes {
         runtimes.into_iter().min_by_key(|runtime| runtime.connections.load(Ordering::Relaxed))
     }
 
-    /// Gives new connections to other threads instead of those that are blocked, until these continue. Returns how many are blocked.
+    /// Gives new connections to other threads instead of those that are blocked, until these continue.
+    /// Returns how many are blocked.
     pub(super) async fn replace_blocked(&self) -> Result<usize, ServerError> {
         let blocked = self.without_response(BLOCKED_AFTER).await;
         for runtime in &blocked {

@@ -7,7 +7,8 @@ pub(super) const REQUEST_BYTES_MIN: usize = 8;
 
 /// Recognizes another protocol by its first bytes. Returns its name and a hint for the operator.
 fn other_protocol(prefix: [u8; 4]) -> Option<(&'static str, &'static str)> {
-    const ADMIN: &str = "this is a Kafka port: the HTTP endpoints are on admin.listen, other HTTP clients need a Kafka REST proxy";
+    const ADMIN: &str = "this is a Kafka port: the HTTP endpoints are on admin.listen, other HTTP clients \
+        need a Kafka REST proxy";
     const ELSEWHERE: &str = "this is a Kafka port: point that client elsewhere";
     Some(match &prefix {
         [0x16, 0x03, 0x00..=0x04, _] => {
@@ -58,8 +59,8 @@ impl FrameError {
 
 /// The length in `prefix`, if a frame of that length is allowed.
 ///
-/// `first`: no valid request has arrived on this connection yet, so the signature of another protocol takes precedence
-/// over a valid length.
+/// `first`: no valid request has arrived on this connection yet, so the signature of another protocol takes
+/// precedence over a valid length.
 pub(super) fn frame_length(
     prefix: [u8; 4],
     first: bool,

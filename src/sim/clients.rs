@@ -21,8 +21,8 @@ pub struct Op {
     pub state: State,
     /// The latest offset that this client knew when it sent the request.
     floor: Offset,
-    /// How often committed records had been lost legitimately when the request was sent. Offsets from before and after a loss are
-    /// not compared.
+    /// How often committed records had been lost legitimately when the request was sent. Offsets from before
+    /// and after a loss are not compared.
     cuts: u64,
 }
 

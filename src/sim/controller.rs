@@ -1,5 +1,5 @@
-//! The controller's work, by the real plan and the real cores, fenced by its candidate key (rules E2, U4); and the reassignments
-//! that any broker carries out for an operator.
+//! The controller's work, by the real plan and the real cores, fenced by its candidate key (rules E2, U4);
+//! and the reassignments that any broker carries out for an operator.
 
 use ketcd_base::types::BrokerId;
 use ketcd_controller::plan::{self, TaskKind};

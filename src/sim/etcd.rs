@@ -1,7 +1,8 @@
 //! A model of etcd: revisions, leases, guarded transactions, and the event history for watches.
 //!
-//! It evaluates the same transactions that the broker sends ([`GuardedTxn`]). It carries out every request immediately and in order, like
-//! one correct server. The simulated network and the watch feeds add loss, delay and repetition.
+//! It evaluates the same transactions that the broker sends ([`GuardedTxn`]). It carries out every request
+//! immediately and in order, like one correct server. The simulated network and the watch feeds add loss,
+//! delay and repetition.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -17,7 +18,8 @@ pub const TTL: u64 = 900;
 /// A request of a client.
 #[derive(Debug, Clone)]
 pub enum Request {
-    /// Grants `lease` if it is new, then runs one transaction. Fails if etcd's revision is lower than `seen` (rule E13).
+    /// Grants `lease` if it is new, then runs one transaction. Fails if etcd's revision is lower than `seen`
+    /// (rule E13).
     Register { lease: i64, txn: GuardedTxn, seen: i64 },
     /// One transaction.
     Txn(GuardedTxn),
@@ -235,7 +237,8 @@ impl Etcd {
         self.compacted = self.compacted.max(revision);
     }
 
-    /// Restores a backup: later revisions are used again, leases get their full time to live, and all later changes are lost.
+    /// Restores a backup: later revisions are used again, leases get their full time to live, and all later
+    /// changes are lost.
     pub fn restore(&mut self, state: State, now: u64) {
         self.generation += 1;
         self.state = state;
@@ -250,7 +253,8 @@ impl Etcd {
         self.mark_restored();
     }
 
-    /// Marks all present records as restored. In a real cluster, the first broker that registers does this before.
+    /// Marks all present records as restored. In a real cluster, the first broker that registers does this
+    /// before.
     fn mark_restored(&mut self) {
         let key = keys().bytes(&Key::Cluster);
         let mut cluster = Record::<ClusterValue>::decode(&self.state.keys[&key].value).unwrap();

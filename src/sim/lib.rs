@@ -1,9 +1,10 @@
-//! A simulated cluster, with a network that loses, delays and repeats messages, and processes that pause, crash and lose data. One thread,
-//! virtual time, everything derived from one seed.
+//! A simulated cluster, with a network that loses, delays and repeats messages, and processes that pause,
+//! crash and lose data. One thread, virtual time, everything derived from one seed.
 //!
-//! **The broker's own code** makes the decisions: `leader`, `follower`, `election`, `members`, `replica_selector`, `reassignment`, `restored`,
-//! `offline`, `links` and `deposed` of [`ketcd_replication`]; [`ketcd_controller::plan`]; the keys, transactions and images of
-//! [`ketcd_metadata`]; a log's list of leader epochs.
+//! **The broker's own code** makes the decisions: `leader`, `follower`, `election`, `members`,
+//! `replica_selector`, `reassignment`, `restored`, `offline`, `links` and `deposed` of [`ketcd_replication`];
+//! [`ketcd_controller::plan`]; the keys, transactions and images of [`ketcd_metadata`]; a log's list of
+//! leader epochs.
 //!
 //! **Models** stand for all code with I/O. A fault in the code that they stand for is not found here:
 //!
@@ -15,17 +16,22 @@
 //! | [`process`], [`stopping`], [`controller`] | the session, the watch, and the tasks of a broker |
 //! | [`etcd`] | etcd; it carries out the real transactions |
 //!
-//! Where a model repeats a guard, it repeats the switch of its seeded bug. Finding that bug shows that the rule is needed and that the
-//! checker sees its breach. That the broker keeps the rule is shown by a unit test ([`ketcd_base::types::mutation::guarded`]).
+//! Where a model repeats a guard, it repeats the switch of its seeded bug. Finding that bug shows that the
+//! rule is needed and that the checker sees its breach. That the broker keeps the rule is shown by a unit
+//! test ([`ketcd_base::types::mutation::guarded`]).
 //!
-//! - [`world`] holds the state, advances time, delivers messages, and performs operator actions: configure, copy disks, restore etcd;
+//! - [`world`] holds the state, advances time, delivers messages, and performs operator actions: configure,
+//!   copy disks, restore etcd;
 //! - [`script`] is the interface for scenarios written by hand;
-//! - [`checker`] and [`records`] check the invariants of replication after every step, [`clients`] checks what clients observe;
-//! - [`schedule`] derives faults from a seed; [`seeds`] runs many seeds, finds seeded bugs, and replays one seed.
+//! - [`checker`] and [`records`] check the invariants of replication after every step, [`clients`] checks
+//!   what clients observe;
+//! - [`schedule`] derives faults from a seed; [`seeds`] runs many seeds, finds seeded bugs, and replays one
+//!   seed.
 //! - [`transactions`] is a simulation of its own, of producers with transactions and their coordinators.
 //! - [`tiering`] is another one, of the leaders of a tiered partition and their bucket.
 //!
-//! `make sim SEEDS=n` runs n seeds; `make sim SEED=x` replays one with its trace; `make sim-bugs` runs the seeded bugs.
+//! `make sim SEEDS=n` runs n seeds; `make sim SEED=x` replays one with its trace; `make sim-bugs` runs the
+//! seeded bugs.
 #![cfg(all(test, unix))]
 #![deny(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation)]

@@ -1,4 +1,5 @@
-//! A model of a partition's log on disk: records with their epochs, the synced part, and the real epoch cache.
+//! A model of a partition's log on disk: records with their epochs, the synced part, and the real epoch
+//! cache.
 
 use ketcd_base::types::{LeaderEpoch, Offset};
 use ketcd_log::format::leader_epochs::Epochs;
@@ -54,8 +55,8 @@ impl Log {
         self.epochs.assign(epoch.get(), end.get());
     }
 
-    /// Truncates the log. Epochs that start at the new end are removed even if no record is: a follower that started an epoch
-    /// without a record would otherwise report that epoch forever (`UnifiedLog.truncateTo`).
+    /// Truncates the log. Epochs that start at the new end are removed even if no record is: a follower that
+    /// started an epoch without a record would otherwise report that epoch forever (`UnifiedLog.truncateTo`).
     pub fn truncate(&mut self, to: Offset) {
         let to = usize::try_from(to.get()).unwrap().min(self.values.len());
         self.values.truncate(to);

@@ -21,7 +21,8 @@ pub enum Loss {
     Disk,
     /// Only the process dies, and a bit flips in each of its logs: records behind it cannot be read.
     Damage,
-    /// Only the process dies, and the directories of its logs are removed. Its next registration does not show that.
+    /// Only the process dies, and the directories of its logs are removed. Its next registration does not
+    /// show that.
     Folders,
 }
 
@@ -57,7 +58,8 @@ pub struct Node {
     pub paused: bool,
     /// The host is up, so it refuses connections to a dead process.
     pub up: bool,
-    /// The process that lost data, until a later process registers. Until then the ISRs may still list the broker.
+    /// The process that lost data, until a later process registers. Until then the ISRs may still list the
+    /// broker.
     pub lost_in_life: Option<u64>,
     /// The newest process that started here.
     pub last_life: u64,
@@ -115,7 +117,8 @@ impl Node {
         self.up = true;
     }
 
-    /// The effective loss when the process ends by `loss`: after a log directory failure, unsynced data is lost too.
+    /// The effective loss when the process ends by `loss`: after a log directory failure, unsynced data is
+    /// lost too.
     pub fn loss(&self, loss: Loss) -> Loss {
         let failed = self.process.as_ref().is_some_and(Process::has_failed);
         if failed && matches!(loss, Loss::Nothing | Loss::Damage) { Loss::IoError } else { loss }

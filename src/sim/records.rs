@@ -24,7 +24,8 @@ pub fn is_refuted(etcd: &Etcd, entry: ReplicaEntry) -> bool {
     entry.epoch.get() <= 0 || intact.is_some_and(|stored| stored.mod_revision > entry.epoch.get())
 }
 
-/// Whether the new leader was in neither the ISR nor the ELR with an entry that is intact: records may be lost.
+/// Whether the new leader was in neither the ISR nor the ELR with an entry that is intact: records may be
+/// lost.
 pub fn is_unclean(etcd: &Etcd, old: &PartitionImage, new: &PartitionImage) -> bool {
     let Some(leader) = new.leader else { return false };
     if new.leader == old.leader {
@@ -54,7 +55,8 @@ pub fn breach(
     let has = |entries: &[ReplicaEntry], id| entries.iter().any(|entry| entry.id == id);
     let moved = new.leader_epoch != old.leader_epoch;
     let grown = new.leader_epoch.get() - old.leader_epoch.get();
-    // After an accepted restore of etcd, an election skips the epochs that the restored etcd may lack (rule E13).
+    // After an accepted restore of etcd, an election skips the epochs that the restored etcd may lack
+    // (rule E13).
     if moved && grown != 1 && (etcd.generation == 0 || grown < EPOCHS_SKIPPED) {
         return Some(format!("leader epoch {} follows {} (rule E1)", new.leader_epoch, old.leader_epoch));
     }

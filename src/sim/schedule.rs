@@ -129,7 +129,8 @@ pub fn world_of(seed: u64) -> World {
             _ => 0,
         };
     }
-    // Some seeds test only restarts: processes that lose data and restart at once, while their old messages are late.
+    // Some seeds test only restarts: processes that lose data and restart at once, while their old messages
+    // are late.
     let fast_restarts = random.chance(15) || apart.chance(25);
     if fast_restarts {
         for (weight, fault) in weights.iter_mut().zip(FAULTS) {
@@ -468,7 +469,8 @@ impl World {
         }
     }
 
-    /// The extra delay of a request that changes a partition's record, and the partition if another broker should change it first (N15).
+    /// The extra delay of a request that changes a partition's record, and the partition if another broker
+    /// should change it first (N15).
     pub fn change_is_late(&mut self, request: &Request) -> (u64, Option<i32>) {
         let Some(chaos) = &self.chaos else { return (0, None) };
         let Some(partition) = changed_by(request) else { return (0, None) };

@@ -1,4 +1,5 @@
-//! Scripted scenarios: no random events, one millisecond per message, and the script decides which events are held back.
+//! Scripted scenarios: no random events, one millisecond per message, and the script decides which events are
+//! held back.
 //!
 //! ```text
 //! let mut world = World::new(3).topic(3, 2);      // three brokers, RF 3, min.insync.replicas 2, all in sync
@@ -42,7 +43,8 @@ impl World {
         let mut world = Self::empty(brokers, topic, seed);
         let mut cluster =
             GuardedTxn::new("cluster").put(keys().bytes(&Key::Cluster), cluster_value().encode());
-        // A real broker writes this key at its first start, so that it stays known while it is offline (rule E17).
+        // A real broker writes this key at its first start, so that it stays known while it is offline
+        // (rule E17).
         for id in (1..=brokers).map(BrokerId) {
             cluster = cluster
                 .put(keys().bytes(&Key::BrokerMeta(id)), Record::new(BrokerMetaValue::default()).encode());
@@ -104,7 +106,8 @@ impl World {
         self.now = self.now.max(until);
     }
 
-    /// Ends every fault and waits until all partitions have a leader, full ISRs and equal replicas. Returns the breach, if any.
+    /// Ends every fault and waits until all partitions have a leader, full ISRs and equal replicas. Returns
+    /// the breach, if any.
     pub fn settle(&mut self) -> Result<(), String> {
         self.heal();
         let until = self.now + SETTLE_MAX;
@@ -158,8 +161,8 @@ impl World {
         }
     }
 
-    /// Waits until every partition with an in-sync replica that can lead has a working leader (rule B5). Failed log directories
-    /// stay failed.
+    /// Waits until every partition with an in-sync replica that can lead has a working leader (rule B5).
+    /// Failed log directories stay failed.
     pub fn leaves_failed_directories(&mut self) -> Result<(), String> {
         let has_failed = |node: &Node| node.process.as_ref().is_some_and(Process::has_failed);
         if !self.nodes.values().any(has_failed) {
@@ -376,7 +379,8 @@ impl World {
         Some(Record::<CandidateValue>::decode(&first.value).unwrap().value.broker)
     }
 
-    /// Sends an operator's request to one process or to all. After a restore of etcd, the operator first restarts a broker.
+    /// Sends an operator's request to one process or to all. After a restore of etcd, the operator first
+    /// restarts a broker.
     pub fn wish(&mut self, wish: &controller::AdminRequest, to: Option<BrokerId>) {
         for node in self.nodes.values_mut().filter(|node| to.is_none_or(|to| to == node.id)) {
             if let Some(process) = &mut node.process

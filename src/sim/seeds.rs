@@ -1,4 +1,5 @@
-//! Runs many seeds, replays one seed, and searches for seeded bugs. `make test` leaves out the tests in [`long`].
+//! Runs many seeds, replays one seed, and searches for seeded bugs. `make test` leaves out the tests in
+//! [`long`].
 //!
 //! | variable | means |
 //! |---|---|
@@ -34,7 +35,8 @@ const FOUND_BY_OPERATORS: [Mutation; 4] =
 /// The simulated leaders run with `etcd.outage.acks1=reject`. A test of the partition finds this.
 const FOUND_BY_UNIT_TESTS: [Mutation; 1] = [Mutation::L12BeforeHighWatermark];
 
-/// These break no invariant of the checker: they stop clients, or lose records that it does not promise. `scenarios` finds them.
+/// These break no invariant of the checker: they stop clients, or lose records that it does not promise.
+/// `scenarios` finds them.
 const FOUND_BY_SCENARIOS: [Mutation; 15] = [
     // This one breaks an invariant, but needs more faults at once than the first 2,000 seeds have.
     Mutation::L3NoReplicaEpoch,
@@ -270,8 +272,8 @@ fn same_seed_gives_same_trace() {
     assert_ne!(first(1), first(2));
 }
 
-/// Checks that `search` finds each of `bugs`, or only `KETCD_SIM_BUG`. A change of the simulation changes what a seed means, so a known seed
-/// is only tried first.
+/// Checks that `search` finds each of `bugs`, or only `KETCD_SIM_BUG`. A change of the simulation changes
+/// what a seed means, so a known seed is only tried first.
 pub fn assert_found(
     bugs: &[(Mutation, u64)],
     search: impl Fn(Range<u64>, Mutation) -> Option<(u64, String)>,

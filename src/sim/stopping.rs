@@ -1,5 +1,5 @@
-//! Graceful stop: flags, handover of leaderships, removal from the ISRs, synced logs, the clean-shutdown marker, the end of the
-//! session (rules U5, B1).
+//! Graceful stop: flags, handover of leaderships, removal from the ISRs, synced logs, the clean-shutdown
+//! marker, the end of the session (rules U5, B1).
 
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::mutation::{Mutation, mutated};

@@ -1,4 +1,5 @@
-//! Storage threads: a log accepts changes at once and in order, and executes them later. Roles may change and processes may die in between.
+//! Storage threads: a log accepts changes at once and in order, and executes them later. Roles may change and
+//! processes may die in between.
 
 use ketcd_base::types::{LeaderEpoch, Offset};
 use ketcd_replication::follower::Truncation;

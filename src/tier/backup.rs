@@ -6,7 +6,8 @@
 //! backup/<cluster id>/logs/<topic id>/<partition>/<version>
 //! ```
 //!
-//! No name is written twice, and names sort by version. So a deposed writer cannot replace what its successor has written.
+//! No name is written twice, and names sort by version. So a deposed writer cannot replace what its successor
+//! has written.
 
 use bytes::Bytes;
 use ketcd_base::types::{BrokerEpoch, LeaderEpoch, TopicId, random};
@@ -32,7 +33,8 @@ pub struct Version {
 pub enum Origin {
     /// The revisions of the metadata's last restore and of its last change.
     Metadata { restored_revision: i64, revision: i64 },
-    /// The writer of a partition's backup. A single replica keeps its leader epoch when its broker starts again.
+    /// The writer of a partition's backup. A single replica keeps its leader epoch when its broker starts
+    /// again.
     Leader { leader_epoch: LeaderEpoch, broker_epoch: BrokerEpoch },
 }
 

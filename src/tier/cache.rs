@@ -1,7 +1,8 @@
-//! Downloads in memory, within a budget. No call waits: a miss starts one download, which all readers share and which outlives their requests.
+//! Downloads in memory, within a budget. No call waits: a miss starts one download, which all readers share
+//! and which outlives their requests.
 //!
-//! Downloads that do not fit wait in the order of their arrival. What was just downloaded is not evicted before its reader had the time to
-//! come back, so any number of readers make progress.
+//! Downloads that do not fit wait in the order of their arrival. What was just downloaded is not evicted
+//! before its reader had the time to come back, so any number of readers make progress.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -23,7 +24,8 @@ const READER_RETURNS: Duration = Duration::from_secs(5);
 const SHORT: Duration = Duration::from_secs(1);
 /// How long an entry that is partly read is safe from those that are only read ahead.
 const READER_PAUSES: Duration = Duration::from_mins(1);
-/// How long other entries are kept without a read, if nothing needs their memory. It is twice the default of `max.poll.interval.ms`.
+/// How long other entries are kept without a read, if nothing needs their memory. It is twice the default of
+/// `max.poll.interval.ms`.
 const UNUSED_MAX: Duration = Duration::from_mins(10);
 
 /// Where a download begins.
@@ -117,7 +119,8 @@ impl<V> State<V> {
         }
     }
 
-    /// Evicts entries until `bytes` more stay within `limit`, and counts them. An empty cache takes what a reader needs in any size.
+    /// Evicts entries until `bytes` more stay within `limit`, and counts them. An empty cache takes what a
+    /// reader needs in any size.
     fn reserve(&mut self, bytes: usize, limit: usize, need: Need) -> bool {
         while self.used_bytes + bytes > limit && (self.used_bytes > 0 || need == Need::Ahead) {
             let evictable = self.entries.iter().filter(|(_, entry)| entry.gives_way_to(need));
@@ -202,7 +205,8 @@ impl<V: Clone + Send + 'static> Cache<V> {
         self.has_room.notify_one();
     }
 
-    /// Reserves memory for a read ahead: within half of the capacity, and only if no download that a reader needs waits for memory.
+    /// Reserves memory for a read ahead: within half of the capacity, and only if no download that a reader
+    /// needs waits for memory.
     fn reserve_spare_memory(&self, state: &mut State<V>, size_bytes: usize) -> bool {
         let is_queue_empty = self.queue.try_lock().is_ok();
         is_queue_empty && state.reserve(size_bytes, self.capacity_bytes / 2, Need::Ahead)

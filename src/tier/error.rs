@@ -18,7 +18,8 @@ pub enum TierError {
     #[error("the controller has not marked the bucket as this cluster's yet")]
     NotMarked,
     #[error(
-        "the bucket lacks the object {0}, so it is not this cluster's, or a restored cluster has taken it over"
+        "the bucket lacks the object {0}, so it is not this cluster's, or a restored cluster has taken \
+         it over"
     )]
     WrongBucket(String),
     #[error("the bucket belongs to cluster {0}")]
@@ -62,19 +63,20 @@ impl TierError {
     pub fn repair(&self) -> &'static str {
         match self {
             _ if self.is_damaged_manifest() => {
-                "bring it back from a copy, or move it out of the bucket so that the manifest before it applies"
+                "bring it back from a copy, or move it out of the bucket so that the manifest before it \
+                 applies"
             }
             Self::Store(_) | Self::NotMarked | Self::ManifestUnknown | Self::ReadOnly | Self::Vanished(_) => {
                 "check the object store and the settings remote.storage.* with `ketcd doctor`"
             }
             Self::WrongBucket(_) => {
-                "after a take-over, stop this cluster. Otherwise correct remote.storage.url. If the bucket is permanently lost, create that \
-                 object, empty, in a new one, and restart the brokers"
+                "after a take-over, stop this cluster. Otherwise correct remote.storage.url. If the bucket \
+                 is permanently lost, create that object, empty, in a new one, and restart the brokers"
             }
             Self::NotDeleted(_) => "allow the brokers to delete objects. `ketcd doctor` tries that",
             Self::OtherCluster(_) => {
-                "give each cluster its own bucket or prefix in remote.storage.url. To bring that cluster back instead, run `ketcd meta \
-                 restore URL` with an empty etcd and empty disks"
+                "give each cluster its own bucket or prefix in remote.storage.url. To bring that cluster \
+                 back instead, run `ketcd meta restore URL` with an empty etcd and empty disks"
             }
             Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_) => {
                 "bring the objects back from a copy of the bucket"
@@ -83,8 +85,8 @@ impl TierError {
                 "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
             }
             Self::Outdated | Self::Diverged(_) => {
-                "stop the brokers, and take the bucket's metadata: `ketcd meta restore URL --replace --take-over`. Logs that differ from \
-                 the bucket then become strays"
+                "stop the brokers, and take the bucket's metadata: `ketcd meta restore URL --replace \
+                 --take-over`. Logs that differ from the bucket then become strays"
             }
             Self::Log(_) | Self::NothingToGiveUp => "see the other problems of this broker",
         }

@@ -1,8 +1,9 @@
 //! Tiered storage: old records of a partition in a bucket.
 //!
-//! The local log, its recovery and its replication do not know about the bucket. The leader copies sealed segments there, and then raises
-//! the start of its log as DeleteRecords does. Followers adopt that start, so a new replica fetches only the local part. The list of what is
-//! copied lies in the bucket too: etcd's load does not grow with the records, and tiering goes on without etcd.
+//! The local log, its recovery and its replication do not know about the bucket. The leader copies sealed
+//! segments there, and then raises the start of its log as DeleteRecords does. Followers adopt that start, so
+//! a new replica fetches only the local part. The list of what is copied lies in the bucket too: etcd's load
+//! does not grow with the records, and tiering goes on without etcd.
 //!
 //! ```text
 //! store/<cluster id>.<store id>                    empty; shows that this is the cluster's bucket
@@ -27,7 +28,8 @@
 //! | `replica` | the tier of a replica, whatever its role |
 //! | [`backup`], [`log_backup`] | the backups of the metadata, of offsets and of small topics, below `backup/` |
 //!
-//! Read first: [`fence`], [`plan`], then `leader/round.rs`. The rules are R1 to R8 of [`ketcd_base::types::rules`].
+//! Read first: [`fence`], [`plan`], then `leader/round.rs`. The rules are R1 to R8 of
+//! [`ketcd_base::types::rules`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,7 +1,7 @@
 //! The backup of a small partition that is not tiered, such as one of `_schemas`.
 //!
-//! Format: see [`checksum`]. The contents are batches that cover all offsets from 0 on. They belong to no producer and no transaction,
-//! because a restore brings back neither.
+//! Format: see [`checksum`]. The contents are batches that cover all offsets from 0 on. They belong to no
+//! producer and no transaction, because a restore brings back neither.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -93,7 +93,8 @@ impl LogBackup {
         epochs.max().unwrap_or_default()
     }
 
-    /// What the leader of `epoch` appends to a log that ends at `log_end`. Followers accept no gap among uncommitted offsets.
+    /// What the leader of `epoch` appends to a log that ends at `log_end`. Followers accept no gap among
+    /// uncommitted offsets.
     pub fn batches_from(&self, log_end: Offset, epoch: LeaderEpoch) -> Bytes {
         let mut missing = Vec::new();
         for (mut header, bytes) in batch::split(&self.batches).map_while(Result::ok) {
@@ -125,7 +126,8 @@ const fn without_producer(header: BatchHeader) -> BatchHeader {
     }
 }
 
-/// A backup that a leader appends to its log before it serves: after a restore, or after an election that may have lost records.
+/// A backup that a leader appends to its log before it serves: after a restore, or after an election that may
+/// have lost records.
 pub struct LogRestore {
     storage: Arc<RemoteStorage>,
     folder: String,

@@ -14,8 +14,8 @@ use super::store::Sizes;
 
 const TITLE: &str = "ketcd-manifest 1";
 
-/// Orders the leaderships of a partition. The leader epoch alone does not: a restore may take it back, and a single replica keeps it across
-/// restarts.
+/// Orders the leaderships of a partition. The leader epoch alone does not: a restore may take it back, and a
+/// single replica keeps it across restarts.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Term {
     pub restore_generation: u32,
@@ -82,7 +82,8 @@ impl Version {
     }
 }
 
-/// The batches from the end of the remote segment before it to the end of a segment of the leader that copied them, or of its committed part.
+/// The batches from the end of the remote segment before it to the end of a segment of the leader that copied
+/// them, or of its committed part.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "RemoteSegmentRow", from = "RemoteSegmentRow")]
 pub struct RemoteSegment {
@@ -116,7 +117,8 @@ impl From<RemoteSegmentRow> for RemoteSegment {
 }
 
 impl RemoteSegment {
-    /// Stands for the remote segments of a list that is lost. It has no objects, and as little size and age as possible, so retention keeps it longest.
+    /// Stands for the remote segments of a list that is lost. It has no objects, and as little size and age
+    /// as possible, so retention keeps it longest.
     pub(super) fn unknown(offsets: Range<Offset>) -> Self {
         let Range { start, end } = offsets;
         Self { start, end, size_bytes: 1, largest_timestamp: Millis::MAX, ..Self::default() }
@@ -157,13 +159,15 @@ impl RemoteSegment {
     }
 }
 
-/// The checksum of a batch that is the same in all replicas: compaction has not changed it, and it does not stand for lost offsets.
+/// The checksum of a batch that is the same in all replicas: compaction has not changed it, and it does not
+/// stand for lost offsets.
 pub(super) fn fingerprint(batch: &BatchHeader) -> Option<u32> {
     let has_all_records = batch.record_count > batch.last_offset_delta;
     if has_all_records && batch.delete_horizon_ms().is_none() { Some(batch.crc) } else { None }
 }
 
-/// The object that lists the older remote segments. The stored manifest leaves those out, so that a commit does not cost more with each one.
+/// The object that lists the older remote segments. The stored manifest leaves those out, so that a commit
+/// does not cost more with each one.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(into = "(Offset, String)", from = "(Offset, String)")]
 pub struct Base {
@@ -245,8 +249,8 @@ impl Manifest {
         }
     }
 
-    /// Whether a local `batch` that begins before the end is certainly not the one that was copied: it is newer than all of those, or differs
-    /// from the last one.
+    /// Whether a local `batch` that begins before the end is certainly not the one that was copied: it is
+    /// newer than all of those, or differs from the last one.
     pub(super) fn lacks(&self, batch: &BatchHeader) -> bool {
         let Some(crc) = fingerprint(batch) else { return false };
         if self.remote_segments.is_empty() {

@@ -12,7 +12,8 @@ use ketcd_protocol::records::batch::BatchHeader;
 
 use super::manifest::{Manifest, RemoteSegment};
 
-/// The limit of the copy lag is at least so many rounds, so that a trickle of records does not make a remote segment in each.
+/// The limit of the copy lag is at least so many rounds, so that a trickle of records does not make a remote
+/// segment in each.
 const COPY_LAG_ROUNDS_MIN: u32 = 20;
 
 /// How long a record of a topic may wait to be copied.
@@ -22,7 +23,8 @@ pub fn copy_lag_max(store: &StoreConfig, topic: &TopicConfig) -> Duration {
     store.copy_lag_max.min(local_retention).max(store.task_interval.saturating_mul(COPY_LAG_ROUNDS_MIN))
 }
 
-/// When the leader has first seen the records that are not copied. Their timestamps do not tell: producers may set any.
+/// When the leader has first seen the records that are not copied. Their timestamps do not tell: producers
+/// may set any.
 #[derive(Debug, Clone, Default)]
 pub struct Arrivals {
     /// By the ends of the segments.
@@ -30,7 +32,8 @@ pub struct Arrivals {
 }
 
 impl Arrivals {
-    /// Only timestamps tell how long records have waited under earlier leaders, which have kept the limit. One in the future tells nothing.
+    /// Only timestamps tell how long records have waited under earlier leaders, which have kept the limit.
+    /// One in the future tells nothing.
     pub fn of_inherited(timestamp: Millis, now: Millis, lag_max: Duration) -> Millis {
         let earliest = now.saturating_sub(Millis::try_from(lag_max.as_millis()).unwrap_or(Millis::MAX));
         if (earliest..=now).contains(&timestamp) { timestamp } else { earliest }
@@ -57,7 +60,8 @@ pub struct Local {
     pub start: Offset,
     pub last_stable_offset: Offset,
     pub high_watermark: Offset,
-    /// The records after the manifest's end, by segment. So each offset counts once, wherever the replicas have rolled.
+    /// The records after the manifest's end, by segment. So each offset counts once, wherever the replicas
+    /// have rolled.
     pub uncopied: Vec<SegmentSummary>,
     /// The log has had no append since this time.
     pub idle_since_ms: Millis,
@@ -155,7 +159,8 @@ impl Planner<'_> {
         released.unwrap_or(self.local.start)
     }
 
-    /// The end of the first `extents` that are too old, or fit into the `excess` of bytes (`UnifiedLog.deleteOldSegments`).
+    /// The end of the first `extents` that are too old, or fit into the `excess` of bytes
+    /// (`UnifiedLog.deleteOldSegments`).
     fn released(
         self,
         extents: impl Iterator<Item = Extent>,
@@ -171,7 +176,8 @@ impl Planner<'_> {
         released.last().map(|extent| extent.end)
     }
 
-    /// Whether the active segment is sealed now. Otherwise the records of a quiet partition would wait for days.
+    /// Whether the active segment is sealed now. Otherwise the records of a quiet partition would wait for
+    /// days.
     pub fn should_roll(self, store: &StoreConfig) -> bool {
         // While earlier segments wait, another one would only be small.
         let [active] = self.local.uncopied.as_slice() else { return false };
@@ -192,8 +198,8 @@ impl Planner<'_> {
         age(self.local.arrivals.oldest_ms().unwrap_or(self.now), self.now) >= lag_max
     }
 
-    /// The offsets of the next remote segment: one of the `missing` that the log still has, or the rest of a sealed segment. Its records are committed,
-    /// and their transactions decided (rule R1).
+    /// The offsets of the next remote segment: one of the `missing` that the log still has, or the rest of a
+    /// sealed segment. Its records are committed, and their transactions decided (rule R1).
     pub fn next_remote_segment<'p>(
         self,
         store: &StoreConfig,
@@ -248,7 +254,8 @@ pub fn first_gap(manifest: &Manifest, local_start: Offset) -> Option<Range<Offse
     if manifest.remote_segments.is_empty() { None } else { gaps(manifest, local_start).next() }
 }
 
-/// Where the two tiers of a leader meet. During an outage of the store, retention can open a gap between them.
+/// Where the two tiers of a leader meet. During an outage of the store, retention can open a gap between
+/// them.
 #[derive(Debug, Clone, Copy)]
 pub struct Progress {
     /// The end of the confirmed manifest.
@@ -258,7 +265,8 @@ pub struct Progress {
 }
 
 impl Progress {
-    /// Where the log may begin, if the metadata has this `expired_end`. The next leader takes any other gap for a lost manifest (rule R7).
+    /// Where the log may begin, if the metadata has this `expired_end`. The next leader takes any other gap
+    /// for a lost manifest (rule R7).
     pub fn allowed_start(self, expired_end: Offset) -> Offset {
         self.start.min(self.confirmed_end.max(expired_end))
     }
@@ -275,8 +283,8 @@ pub enum Comparison {
     Diverges,
 }
 
-/// Compares a log with these `offsets` and the manifest, by the last record that both have: its epoch, and its `batch` in the log.
-/// For `is_restored` see [`Expected`](super::fence::Expected).
+/// Compares a log with these `offsets` and the manifest, by the last record that both have: its epoch, and
+/// its `batch` in the log. For `is_restored` see [`Expected`](super::fence::Expected).
 pub fn compare(
     manifest: &Manifest,
     offsets: Range<Offset>,

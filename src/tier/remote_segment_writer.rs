@@ -83,7 +83,8 @@ impl RemoteSegmentWriter {
         Ok(())
     }
 
-    /// Describes the next block. The log trusts batches that it has checked a short time ago, but these are about to become the only copy.
+    /// Describes the next block. The log trusts batches that it has checked a short time ago, but these are
+    /// about to become the only copy.
     fn check(&mut self, chunks: &[Bytes]) -> Result<Block, BlockError> {
         let mut block = Block {
             end: self.remote_segment.end,

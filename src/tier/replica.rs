@@ -58,8 +58,8 @@ impl Tier {
         self.leader.swap(None).inspect(|leader| leader.resign());
     }
 
-    /// The state of the producers for a log that begins at `at`, if a remote segment ends there. Without it, the replica would not recognise a repeated
-    /// batch from before that offset.
+    /// The state of the producers for a log that begins at `at`, if a remote segment ends there. Without it,
+    /// the replica would not recognise a repeated batch from before that offset.
     pub async fn producer_snapshot(self: &Arc<Self>, at: Offset) -> Option<Vec<u8>> {
         // The leader's start has moved during the last wait, and would move again.
         let failed_at = *self.snapshot_failed_at.lock();

@@ -1,5 +1,5 @@
-//! Gives up records that cannot be read, and no others. A new remote segment gets what is intact of the old one, and empty batches for the rest.
-//! Readers skip those, and the bucket's format needs no gaps.
+//! Gives up records that cannot be read, and no others. A new remote segment gets what is intact of the old
+//! one, and empty batches for the rest. Readers skip those, and the bucket's format needs no gaps.
 
 use std::ops::Range;
 
@@ -17,7 +17,8 @@ use super::remote_segment::{BLOCK_BYTES, Block, RemoteSegmentMeta};
 use super::remote_segment_writer::RemoteSegmentWriter;
 use super::store::Store;
 
-/// Gives up what is missing of the partition at `prefix`, which has no leader, in the name of `who`. Without a manifest that is everything.
+/// Gives up what is missing of the partition at `prefix`, which has no leader, in the name of `who`. Without
+/// a manifest that is everything.
 pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis) -> TierResult {
     let mut fence = Fence::after_last_leader(store, prefix).await?;
     unless_lost(fence.claim(store).await)?;
@@ -137,8 +138,8 @@ impl Salvage<'_> {
     }
 }
 
-/// Batches that make consumers skip these offsets. The last one is the marker of no transaction, because KafkaJS does not get past a
-/// response with only empty batches.
+/// Batches that make consumers skip these offsets. The last one is the marker of no transaction, because
+/// KafkaJS does not get past a response with only empty batches.
 fn skipping_batches(offsets: Range<i64>, epoch: i32) -> Vec<Bytes> {
     let Some(last) = offsets.clone().next_back() else { return Vec::new() };
     let no_producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };

@@ -115,7 +115,8 @@ impl Transfers {
         }
     }
 
-    /// Runs a transfer beside others. After timeouts fewer run at a time: on a slow link, all would miss their deadlines together.
+    /// Runs a transfer beside others. After timeouts fewer run at a time: on a slow link, all would miss
+    /// their deadlines together.
     pub async fn run<T>(&self, store: &Store, work: impl Future<Output = TierResult<T>>) -> TierResult<T> {
         let _permits = self.permits.acquire_many(self.weight.load(Ordering::Relaxed)).await;
         let began = tokio::time::Instant::now();

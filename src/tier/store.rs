@@ -27,7 +27,8 @@ use super::upload::Upload;
 const MARKERS: &str = "store";
 /// The most concurrent calls. Each needs a socket.
 const CALLS_MAX: usize = 96;
-/// The most concurrent deletions of one caller. Not every relative of S3 can delete several objects in a call.
+/// The most concurrent deletions of one caller. Not every relative of S3 can delete several objects in a
+/// call.
 const DELETIONS_MAX: usize = 16;
 /// The most objects in one call, as in S3.
 const OBJECTS_MAX: usize = 1_000;
@@ -47,7 +48,8 @@ pub fn prefix_of(topic: TopicId, generation: u32, partition: i32) -> String {
     format!("{}/{partition}", prefix_of_generation(topic, generation))
 }
 
-/// The empty object that ties a bucket to a cluster. Without it, a wrong bucket would look like an empty one (rule R7).
+/// The empty object that ties a bucket to a cluster. Without it, a wrong bucket would look like an empty one
+/// (rule R7).
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Marker {
     pub cluster_id: String,
@@ -86,10 +88,12 @@ pub trait Bucket {
     /// All objects below a folder. It shows every write that has succeeded before.
     async fn list(&self, prefix: &str) -> TierResult<Sizes>;
 
-    /// Takes the objects that it has deleted out of `names`, also if it fails. An object that does not exist is no error.
+    /// Takes the objects that it has deleted out of `names`, also if it fails. An object that does not exist
+    /// is no error.
     async fn delete(&self, names: &mut Vec<String>) -> TierResult;
 
-    /// Fails unless this is the cluster's bucket, and the cluster's metadata is not older than its backup there.
+    /// Fails unless this is the cluster's bucket, and the cluster's metadata is not older than its backup
+    /// there.
     async fn check(&self) -> TierResult;
 }
 
@@ -104,7 +108,8 @@ pub struct Store {
     warnings: Mutex<Vec<SetupWarning>>,
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,
-    /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is cleared.
+    /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is
+    /// cleared.
     is_current: AtomicBool,
 }
 
@@ -191,7 +196,8 @@ impl Store {
         read.await
     }
 
-    /// What the bucket does with objects by itself, such as with the new one `probe`. `None` unless the store is a relative of S3.
+    /// What the bucket does with objects by itself, such as with the new one `probe`. `None` unless the store
+    /// is a relative of S3.
     pub async fn lifecycle(&self, probe: &str) -> TierResult<Option<Lifecycle>> {
         let read = self.call(probe, |store, path| async move {
             match &store.lifecycle {

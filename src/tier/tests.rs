@@ -17,7 +17,8 @@ fn at(offset: i64) -> Offset {
     Offset::new(offset).unwrap()
 }
 
-/// Remote segments of ten records and 100 bytes. Each was written and uploaded at the time of its first offset.
+/// Remote segments of ten records and 100 bytes. Each was written and uploaded at the time of its first
+/// offset.
 fn manifest(starts: &[i64]) -> Manifest {
     let remote_segment = |start: &i64| RemoteSegment {
         start: at(*start),

@@ -186,7 +186,8 @@ impl Upload {
 
     async fn complete(&mut self, store: &Store) -> TierResult {
         let Some(session) = &mut self.session else { return Ok(()) };
-        // No other upload has this name, so an object with it shows that the earlier completion has succeeded.
+        // No other upload has this name, so an object with it shows that the earlier completion has
+        // succeeded.
         if self.state == State::Completing && store.size_of(&self.name).await?.is_some() {
             return Ok(());
         }
@@ -209,7 +210,8 @@ impl Upload {
         }
     }
 
-    /// Decides whether the upload can continue. Returns the error for the caller, which never says that records are missing.
+    /// Decides whether the upload can continue. Returns the error for the caller, which never says that
+    /// records are missing.
     async fn note_failure(&mut self, store: &Store, error: TierError) -> TierError {
         store.note_failed_upload(&error).await;
         let error = match error {

@@ -1,6 +1,7 @@
 //! The routes that change something. Each sends the requests of a command.
 //!
-//! The broker of this process checks the ACLs of a request itself. The others only know the broker's login, so a route checks first.
+//! The broker of this process checks the ACLs of a request itself. The others only know the broker's login,
+//! so a route checks first.
 
 use std::sync::Arc;
 

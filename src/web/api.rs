@@ -23,7 +23,8 @@ use super::clusters::{Answer, Question};
 use super::visitor::Visitor;
 use super::{HttpFailure, WebState, records};
 
-/// Has the causes why a response is incomplete, each percent-encoded, separated by commas. The body keeps the form of its command.
+/// Has the causes why a response is incomplete, each percent-encoded, separated by commas. The body keeps the
+/// form of its command.
 const INCOMPLETE_HEADER: &str = "ketcd-incomplete";
 
 pub type ApiResult = Result<Response, HttpFailure>;

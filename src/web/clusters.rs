@@ -1,4 +1,5 @@
-//! The threads and connections that serve the web UI's requests. None are left a minute after the last request.
+//! The threads and connections that serve the web UI's requests. None are left a minute after the last
+//! request.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -29,7 +30,8 @@ const TIMEOUT: Duration = Duration::from_secs(3);
 /// How long connections are used.
 const LIFETIME: Duration = Duration::from_secs(60);
 
-/// Asks a cluster, and returns JSON. It is a trait object, so that the code that serves it is compiled once for all routes.
+/// Asks a cluster, and returns JSON. It is a trait object, so that the code that serves it is compiled once
+/// for all routes.
 pub type Question = Box<dyn FnOnce(&mut Cluster) -> LocalBoxFuture<'_, Outcome<Vec<u8>>> + Send>;
 
 /// The result of a [`Question`].
@@ -52,7 +54,8 @@ impl Default for Clusters {
 }
 
 impl Clusters {
-    /// Serves a request on another thread: a list of all topics must not hold up elections. The work ends when this future is dropped.
+    /// Serves a request on another thread: a list of all topics must not hold up elections. The work ends
+    /// when this future is dropped.
     pub async fn ask(self: &Arc<Self>, visitor: Visitor, question: Question) -> Outcome<Answer> {
         let permit = Arc::clone(&self.permits).acquire_owned().await;
         let clusters = Arc::clone(self);

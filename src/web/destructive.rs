@@ -115,8 +115,8 @@ async fn delete_group(
     .await
 }
 
-/// Checks the setting, the permission and the confirmation, and logs the action or its refusal. The line comes before the action, because a
-/// closed tab ends the request but not its effect.
+/// Checks the setting, the permission and the confirmation, and logs the action or its refusal. The line
+/// comes before the action, because a closed tab ends the request but not its effect.
 fn begin(
     visitor: &Visitor,
     action: &str,
@@ -130,7 +130,10 @@ fn begin(
     let address = visitor.address;
     let logged_name = shortened(name, LOGGED_CHARS_MAX);
     if let Err(refusal) = permission() {
-        info!(user, %address, name = logged_name.as_ref(), "the ACLs do not allow a user of the web UI to {action}");
+        info!(
+            user, %address, name = logged_name.as_ref(),
+            "the ACLs do not allow a user of the web UI to {action}"
+        );
         return Err(refusal);
     }
 

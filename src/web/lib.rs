@@ -1,4 +1,5 @@
-//! The web UI on the admin port. Its routes return the JSON that the commands print, because both ask [`ketcd_admin`].
+//! The web UI on the admin port. Its routes return the JSON that the commands print, because both ask
+//! [`ketcd_admin`].
 //!
 //! Read first: [`api`], then [`visitor`]. The browser's side is in `files/`, and begins with `main.js`.
 #![cfg(unix)]
@@ -31,12 +32,13 @@ use ketcd_schemas::{Decoder, RegistrySettings};
 use parking_lot::Mutex;
 use sessions::Sessions;
 
-/// Sent with every response, so that a browser runs only the web UI's scripts, turns no text into markup, and gives nothing to other sites.
+/// Sent with every response, so that a browser runs only the web UI's scripts, turns no text into markup, and
+/// gives nothing to other sites.
 const HEADERS: [(&str, &str); 5] = [
     (
         "content-security-policy",
-        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; base-uri 'none'; \
-         form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
+        "default-src 'none'; script-src 'self'; style-src 'self'; img-src 'self'; connect-src 'self'; \
+         base-uri 'none'; form-action 'none'; frame-ancestors 'none'; require-trusted-types-for 'script'",
     ),
     ("cross-origin-resource-policy", "same-origin"),
     ("x-content-type-options", "nosniff"),
@@ -93,8 +95,8 @@ impl WebState {
     }
 }
 
-/// Another site cannot read the responses, but could make a browser send requests. In a browser without this header it cannot send the
-/// JSON that each action needs, because no response allows that (CORS).
+/// Another site cannot read the responses, but could make a browser send requests. In a browser without this
+/// header it cannot send the JSON that each action needs, because no response allows that (CORS).
 async fn same_origin_only(request: Request, next: Next) -> Response {
     match request.headers().get("sec-fetch-site").map(HeaderValue::as_bytes) {
         None | Some(b"same-origin" | b"none") => next.run(request).await,

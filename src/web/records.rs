@@ -1,4 +1,5 @@
-//! Finds records for the web UI, within limits of time and memory. The browser continues where a response ends.
+//! Finds records for the web UI, within limits of time and memory. The browser continues where a response
+//! ends.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,4 +1,5 @@
-//! The sessions of the web UI, and the rate limit for logins. It reads no clock: `now` is the time since the start.
+//! The sessions of the web UI, and the rate limit for logins. It reads no clock: `now` is the time since the
+//! start.
 
 use std::collections::VecDeque;
 use std::net::IpAddr;
@@ -40,7 +41,8 @@ pub struct Sessions {
 }
 
 impl Sessions {
-    /// Whether a password may be checked. The attempt counts as failed from now on, so that concurrent attempts gain nothing.
+    /// Whether a password may be checked. The attempt counts as failed from now on, so that concurrent
+    /// attempts gain nothing.
     pub fn admits(&mut self, attempt: &Attempt) -> bool {
         self.attempts.retain(|earlier| earlier.at + WINDOW > attempt.at);
         let earlier = || self.attempts.iter();

@@ -19,7 +19,8 @@ use ketcd_server::http::access::Admission;
 
 use super::{HttpFailure, WebState};
 
-/// The browser sends its session in a header, not as a cookie: a cookie would also go to the other ports of the host.
+/// The browser sends its session in a header, not as a cookie: a cookie would also go to the other ports of
+/// the host.
 const SESSION_HEADER: &str = "ketcd-session";
 
 /// What a visitor needs to see records.
@@ -104,7 +105,8 @@ impl Visitor {
         self.may(Operation::DescribeConfigs, ResourceType::Cluster, CLUSTER)
     }
 
-    /// Fails unless the visitor has logged in, or nobody needs to for records. The token does not open `what`.
+    /// Fails unless the visitor has logged in, or nobody needs to for records. The token does not open
+    /// `what`.
     pub fn is_known(&self, what: &str) -> Result<(), HttpFailure> {
         match self.record_access() {
             RecordAccess::Open => Ok(()),
@@ -137,7 +139,8 @@ impl Visitor {
         }
         Err(HttpFailure::new(
             StatusCode::FORBIDDEN,
-            "the web UI deletes nothing and changes no setting unless admin.actions.destructive.enable is set",
+            "the web UI deletes nothing and changes no setting unless \
+             admin.actions.destructive.enable is set",
         ))
     }
 
@@ -169,7 +172,8 @@ fn why_no_records(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
         return Some(reason);
     }
     Some(
-        "a login needs admin.tls=true or a tunnel; admin.records.open=true (KETCD_ADMIN_RECORDS_OPEN) shows the records to everybody",
+        "a login needs admin.tls=true or a tunnel; admin.records.open=true (KETCD_ADMIN_RECORDS_OPEN) shows \
+         the records to everybody",
     )
 }
 
@@ -178,11 +182,13 @@ pub fn why_no_login(keys: &BrokerConfig, from: IpAddr) -> Option<&'static str> {
     let has_passwords = sasl.flat_map(|sasl| &sasl.mechanisms).any(|it| *it != Mechanism::OauthBearer);
     if keys.authenticates() && !has_passwords {
         Some(
-            "there is no login here: clients of this cluster authenticate with certificates or OAuth, and the web UI needs a password",
+            "there is no login here: clients of this cluster authenticate with certificates or OAuth, and \
+             the web UI needs a password",
         )
     } else if !keys.admin_tls && !from.is_loopback() {
         Some(
-            "there is no login over this connection: it needs admin.tls=true, or a tunnel to the broker's loopback address",
+            "there is no login over this connection: it needs admin.tls=true, or a tunnel to the broker's \
+             loopback address",
         )
     } else {
         None

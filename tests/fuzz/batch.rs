@@ -35,7 +35,8 @@ thread_local! {
     static OPENED: RefCell<OpenLog> = RefCell::new(OpenLog::new());
 }
 
-/// The first byte selects the topic configuration, and whether length and checksum are corrected: mutations alone never get those right.
+/// The first byte selects the topic configuration, and whether length and checksum are corrected: mutations
+/// alone never get those right.
 pub fn run(data: &[u8]) {
     let Some((mode, data)) = data.split_first() else { return };
     let mut batch = data.to_vec();

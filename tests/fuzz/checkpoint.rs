@@ -1,4 +1,5 @@
-//! The small files beside the segments. The first byte selects the kind of file. Decoded content is encoded and decoded again.
+//! The small files beside the segments. The first byte selects the kind of file. Decoded content is encoded
+//! and decoded again.
 
 use ketcd::log::format::checkpoint::{
     MetaProperties, decode_clean_shutdown, decode_epochs, decode_offsets, decode_partition_metadata,

@@ -1,4 +1,5 @@
-//! Values in etcd that another program or another version wrote. The input has lines with a key and its value, in turn.
+//! Values in etcd that another program or another version wrote. The input has lines with a key and its
+//! value, in turn.
 
 use ketcd::metadata::image::apply::{Change, KeyEvent, apply, from_snapshot};
 use ketcd::metadata::image::{ClusterImage, ReplicaEntry};

@@ -1,5 +1,5 @@
-//! Fetch sessions (KIP-227) with arbitrary sequences of requests, compared with a model: a session serves the partitions that
-//! were added and not removed.
+//! Fetch sessions (KIP-227) with arbitrary sequences of requests, compared with a model: a session serves the
+//! partitions that were added and not removed.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -23,7 +23,8 @@ struct SessionModel {
     partitions: BTreeSet<i32>,
 }
 
-/// Six bytes are one request: session, epoch, seconds since the last request, partitions to add and to remove, flags.
+/// Six bytes are one request: session, epoch, seconds since the last request, partitions to add and to
+/// remove, flags.
 pub fn run(data: &[u8]) {
     let sessions = FetchSessions::new(SESSIONS_MAX, BYTES_MAX);
     let mut known: Vec<SessionModel> = Vec::new();

@@ -53,7 +53,8 @@ pub fn topic_id() -> TopicId {
     TopicId::new(Uuid::from_u128(7)).unwrap()
 }
 
-/// Reads the log to its end, from its start or `from`, and checks the guarantees for consumers. Returns the batches.
+/// Reads the log to its end, from its start or `from`, and checks the guarantees for consumers. Returns the
+/// batches.
 pub fn read_all(log: &Arc<Log>, from: i64) -> Vec<(batch::BatchHeader, Bytes)> {
     let end = log.log_end_offset();
     let mut next = from.max(log.log_start_offset().get());

@@ -1,4 +1,5 @@
-//! What clients send to log in, and the texts of the configuration that decide about it. The first byte selects which.
+//! What clients send to log in, and the texts of the configuration that decide about it. The first byte
+//! selects which.
 
 use std::sync::LazyLock;
 

@@ -1,8 +1,11 @@
-//! Fuzz targets for input from outside: one file per target, each a function of arbitrary bytes that must not panic.
+//! Fuzz targets for input from outside: one file per target, each a function of arbitrary bytes that must not
+//! panic.
 //!
-//! - `cargo test --test fuzz` runs each target on its committed inputs (`corpus/TARGET`) and on mutations of them ([`smoke`]);
-//! - `make fuzz-smoke` runs each for a minute under libFuzzer, `make fuzz TARGET=batch FOR=3600` one for longer. The coverage
-//!   that libFuzzer needs comes from stable compiler flags, so no nightly toolchain is needed.
+//! - `cargo test --test fuzz` runs each target on its committed inputs (`corpus/TARGET`) and on mutations of
+//!   them ([`smoke`]);
+//! - `make fuzz-smoke` runs each for a minute under libFuzzer, `make fuzz TARGET=batch FOR=3600` one for
+//!   longer. The coverage that libFuzzer needs comes from stable compiler flags, so no nightly toolchain is
+//!   needed.
 //!
 //! An input that failed is added to the target's corpus when its cause is fixed.
 #![cfg_attr(fuzzing, no_main)]

@@ -1,4 +1,5 @@
-//! The only segment of a log after a crash. Recovery keeps whole batches from its start, and a second recovery has the same result.
+//! The only segment of a log after a crash. Recovery keeps whole batches from its start, and a second
+//! recovery has the same result.
 
 use std::cell::RefCell;
 use std::fs;

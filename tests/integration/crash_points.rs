@@ -1,8 +1,10 @@
-//! Every command that changes something in more than one step is killed after each of its steps, and so is a broker that starts, works and
-//! stops. Then the next start serves all acknowledged records, and the same command completes its work.
+//! Every command that changes something in more than one step is killed after each of its steps, and so is a
+//! broker that starts, works and stops. Then the next start serves all acknowledged records, and the same
+//! command completes its work.
 //!
-//! The steps are the system calls that change files or send something, in the order of all threads. What a broker does in the background, such
-//! as cleaning and moving, is stopped in the same way by the unit tests of `log`, with the faults of `sys`.
+//! The steps are the system calls that change files or send something, in the order of all threads. What a
+//! broker does in the background, such as cleaning and moving, is stopped in the same way by the unit tests
+//! of `log`, with the faults of `sys`.
 
 use std::fs;
 use std::os::unix::fs::FileExt as _;
@@ -26,8 +28,8 @@ const RECORDS: i32 = 300;
 const BATCH: i32 = 100;
 const RECORD_BYTES: usize = 2_000;
 
-/// Runs a command, killed at each step, on a new copy of `original` each time. After each kill, it runs again and must succeed; `check` then
-/// gets the copy.
+/// Runs a command, killed at each step, on a new copy of `original` each time. After each kill, it runs again
+/// and must succeed; `check` then gets the copy.
 fn command_completes_after_any_kill(
     original: &Path,
     mut arguments: impl FnMut(&Path) -> Vec<String>,
@@ -100,7 +102,8 @@ struct Changes {
 }
 
 impl Changes {
-    /// Fills a segment of `t`, creates `new` and deletes `old`. After an error, this can be repeated with the next process of the broker.
+    /// Fills a segment of `t`, creates `new` and deletes `old`. After an error, this can be repeated with the
+    /// next process of the broker.
     async fn complete(&mut self, bootstrap: &str) -> Result<(), ClientError> {
         self.producer.move_to(bootstrap);
         while self.producer.next_number < 2 * RECORDS {

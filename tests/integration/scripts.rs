@@ -1,4 +1,5 @@
-//! The scripts that decide whether checks have passed, each in a repository whose targets only say that they ran.
+//! The scripts that decide whether checks have passed, each in a repository whose targets only say that they
+//! ran.
 
 use std::fs;
 use std::process::{Command, Output};
@@ -26,7 +27,8 @@ impl Checkout {
         checkout
     }
 
-    /// A shell that finds the scripts, and has neither the variables of the `make` that runs this test nor the user's settings of git.
+    /// A shell that finds the scripts, and has neither the variables of the `make` that runs this test nor
+    /// the user's settings of git.
     fn shell(&self) -> Command {
         let path = format!("{}:{}", repository("tests/setup").display(), std::env::var("PATH").unwrap());
         let mut shell = process::command("sh");

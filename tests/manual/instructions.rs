@@ -1,5 +1,6 @@
-//! Counts the instructions of a creation beside few and beside many topics: `make instructions`. This takes minutes, and it needs an idle
-//! machine, because the periodic work of a broker that is slowed down falls into the counts.
+//! Counts the instructions of a creation beside few and beside many topics: `make instructions`. This takes
+//! minutes, and it needs an idle machine, because the periodic work of a broker that is slowed down falls
+//! into the counts.
 
 use std::ops::Range;
 
@@ -8,7 +9,8 @@ use harness::{Broker, Wait, client, directory, eventually_blocking, skip};
 use ketcd::client::messages::CreateTopicsRequest;
 use ketcd::protocol::error::ErrorCode;
 
-/// Creations that are counted. The median is taken: periodic work falls into some of them, and a count may end before its work does.
+/// Creations that are counted. The median is taken: periodic work falls into some of them, and a count may
+/// end before its work does.
 const COUNTED: usize = 15;
 /// So few creations end well within the time for which a broker waits for its store.
 const TOPICS_PER_REQUEST: usize = 50;
@@ -17,7 +19,8 @@ fn tenants(numbers: Range<usize>) -> Vec<String> {
     numbers.map(|number| format!("tenant_{number}")).collect()
 }
 
-/// Creates topics of one partition. While valgrind translates code that runs for the first time, the broker may find its store unreachable.
+/// Creates topics of one partition. While valgrind translates code that runs for the first time, the broker
+/// may find its store unreachable.
 async fn create_patiently(node: &Broker, names: &[String]) {
     let topics = names.iter().map(|name| client::new_topic(name, 1, 1, &[])).collect();
     let request = CreateTopicsRequest::default().with_timeout_ms(60_000).with_topics(topics);

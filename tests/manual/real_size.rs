@@ -1,5 +1,6 @@
-//! ketcd with little memory, and then Apache Kafka, get many gigabytes on the real disk: `make real-size`. Each is filled, read, killed, started
-//! with a cold cache and stopped. The figures are printed, and fail nothing.
+//! ketcd with little memory, and then Apache Kafka, get many gigabytes on the real disk: `make real-size`.
+//! Each is filled, read, killed, started with a cold cache and stopped. The figures are printed, and fail
+//! nothing.
 
 use std::time::{Duration, Instant};
 
@@ -50,7 +51,8 @@ fn kafka() -> Broker {
     Broker::kafka(data.path(), &[]).owning(data)
 }
 
-/// Returns the time of the start after the kill. The data goes with the broker, so the disk needs room for only one.
+/// Returns the time of the start after the kill. The data goes with the broker, so the disk needs room for
+/// only one.
 async fn measure_broker(mut broker: Broker, bytes: usize) -> Duration {
     broker.start();
     create_topic(&broker.bootstrap(), TOPIC, PARTITIONS, &[]).await;

@@ -1,8 +1,8 @@
-//! Tests the guard against the codec (rule X1): bodies that the guard accepts decode completely, bodies that it refuses never
-//! reach the codec, and no allocation size depends on an unchecked number from a client.
+//! Tests the guard against the codec (rule X1): bodies that the guard accepts decode completely, bodies that
+//! it refuses never reach the codec, and no allocation size depends on an unchecked number from a client.
 //!
-//! Frames are generated from the guard's own table, at random from `harness::seed`. The codec decodes them all and encodes them to
-//! the same bytes, so the table matches the codec.
+//! Frames are generated from the guard's own table, at random from `harness::seed`. The codec decodes them
+//! all and encodes them to the same bytes, so the table matches the codec.
 #![allow(
     clippy::unwrap_used,
     clippy::indexing_slicing,
@@ -138,7 +138,8 @@ fn noise_never_allocates_more_than_its_size_allows() {
     }
 }
 
-/// Passes the body to the guard, and if accepted, to the codec and to ketcd's decoders. Returns whether the guard refused it.
+/// Passes the body to the guard, and if accepted, to the codec and to ketcd's decoders. Returns whether the
+/// guard refused it.
 fn attack(api: &Api, version: i16, body: &Bytes, context: Arguments<'_>) -> bool {
     let mut verdict = Ok(());
     let allocated = allocations::during(|| verdict = guard::check(api.key, version, body).map(|_| ()));

@@ -1,4 +1,5 @@
-//! The tests that need the clients, servers and tools which `setup/` installs. Each module is a set, which `README.md` describes.
+//! The tests that need the clients, servers and tools which `setup/` installs. Each module is a set, which
+//! `README.md` describes.
 #![allow(
     clippy::unwrap_used,
     clippy::expect_used,

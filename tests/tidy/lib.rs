@@ -1,8 +1,10 @@
-//! Source rules that neither the compiler nor clippy checks. Each check has a test with a snippet that breaks it.
+//! Source rules that neither the compiler nor clippy checks. Each check has a test with a snippet that breaks
+//! it.
 //!
 //! - **Circles**: folders that lie side by side do not import each other.
-//! - **Restricted names**: some crates and functions may be used in certain modules only. Tests are exempt. Clippy's `disallowed_methods`
-//!   (`.clippy.toml`) has the rules that also hold for tests: it has one switch for all its entries, so an owner would be free of them all.
+//! - **Restricted names**: some crates and functions may be used in certain modules only. Tests are exempt.
+//!   Clippy's `disallowed_methods` (`.clippy.toml`) has the rules that also hold for tests: it has one switch
+//!   for all its entries, so an owner would be free of them all.
 //! - **Words**: no unfinished code.
 //! - **Sizes**: a line has at most 110 columns, a file at most 700 lines, and a folder few files.
 //! - **Tree**: no path repeats a name, and `src/ARCHITECTURE.md` describes every crate.
@@ -137,7 +139,8 @@ const WIDTH_MAX: usize = 110;
 /// The most lines of a file.
 const LINES_MAX: usize = 700;
 
-/// The most Rust files in a folder of `src/`, beside its `mod.rs` or `lib.rs`. The files of the APIs in `handlers` are a list, and may be more.
+/// The most Rust files in a folder of `src/`, beside its `mod.rs` or `lib.rs`. The files of the APIs in
+/// `handlers` are a list, and may be more.
 const FILES_MAX: usize = 16;
 
 /// Restricted names that `source` uses without being an owner.
@@ -208,7 +211,8 @@ fn size_broken(source: &Source) -> Option<String> {
         .then(|| format!("{}: {lines} lines: split it by concept (at most {LINES_MAX})", source.path))
 }
 
-/// Lines that are too wide. rustfmt does not wrap comments, and silently skips a whole expression that has a string which does not fit.
+/// Lines that are too wide. rustfmt does not wrap comments, and silently skips a whole expression that has a
+/// string which does not fit.
 fn width_broken(source: &Source) -> Vec<String> {
     let is_too_wide = |line: &str| line.chars().count() > WIDTH_MAX && !is_row_of_table(line);
     let wide = (1..).zip(source.text().lines()).filter(|(_, line)| is_too_wide(line));
@@ -501,7 +505,8 @@ fn size_check_counts_lines() {
 
 #[test]
 fn handlers_check_finds_unregistered_file() {
-    let registry = "pub static REGISTRY: &[Endpoint] = &[\n    endpoint::<produce::Produce>(),\n    endpoint::<EndTxnRequest>(),\n    // endpoint::<MetadataRequest>(),\n];";
+    let registry = "pub static REGISTRY: &[Endpoint] = &[\n    endpoint::<produce::Produce>(),\n    \
+         endpoint::<EndTxnRequest>(),\n    // endpoint::<MetadataRequest>(),\n];";
     let sources = [
         snippet("src/handlers/mod.rs", registry),
         snippet("src/handlers/produce.rs", "impl RawApi for Produce {}"),

@@ -1,5 +1,5 @@
-//! Checks the rules of `src/RULES.md`: each cited rule exists, and each existing rule is cited and tested. Checks that each
-//! mutation disables a guard of the broker itself in some test.
+//! Checks the rules of `src/RULES.md`: each cited rule exists, and each existing rule is cited and tested.
+//! Checks that each mutation disables a guard of the broker itself in some test.
 
 use std::collections::BTreeSet;
 
@@ -79,8 +79,8 @@ pub fn broken(sources: &[Source]) -> Vec<String> {
     broken
 }
 
-/// Mutations that no test enables in the broker's own code. The simulation must find every bug, which proves that only if the bug has no
-/// switch in the simulation's models.
+/// Mutations that no test enables in the broker's own code. The simulation must find every bug, which proves
+/// that only if the bug has no switch in the simulation's models.
 fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
     let with_bugs: Vec<&Source> =
         sources.iter().filter(|source| source.text().contains("Mutation::")).collect();
@@ -103,7 +103,8 @@ fn bugs_not_tested(sources: &[Source]) -> Vec<String> {
             && !guarded.contains(bug.as_str())
         {
             broken.push(format!(
-                "{}: a model has `{switch}`: test the broker's own guard under src/ with `guarded(&[Mutation::{bug}], ..)`",
+                "{}: a model has `{switch}`: test the broker's own guard under src/ with \
+                 `guarded(&[Mutation::{bug}], ..)`",
                 model.path
             ));
         }

@@ -1,4 +1,5 @@
-//! Parses Rust source as far as the source rules need it: separates code from comments, finds test code, and expands paths.
+//! Parses Rust source as far as the source rules need it: separates code from comments, finds test code, and
+//! expands paths.
 
 use std::fs;
 use std::path::{Path, PathBuf};
@@ -16,7 +17,8 @@ pub struct Source {
     comments: String,
     /// Byte ranges of code under `#[cfg(test)]`.
     tests: Vec<(usize, usize)>,
-    /// Every path in the code with its position, and with groups expanded: `use a::{b, c::d}` gives `a::b` and `a::c::d`.
+    /// Every path in the code with its position, and with groups expanded: `use a::{b, c::d}` gives `a::b`
+    /// and `a::c::d`.
     paths: Vec<(usize, String)>,
 }
 
@@ -62,7 +64,8 @@ impl Source {
         find_words(&self.code, word).into_iter().map(|at| self.line(at)).collect()
     }
 
-    /// Fields that an `info!`, `warn!` or `error!` outside of tests prints with `Debug`: `?name`, `field = ?name`.
+    /// Fields that an `info!`, `warn!` or `error!` outside of tests prints with `Debug`: `?name`,
+    /// `field = ?name`.
     pub fn debug_fields(&self) -> Vec<(usize, &str)> {
         let mut fields = Vec::new();
         for (at, _) in self.code.match_indices('?').filter(|(at, _)| !self.is_test(*at)) {
@@ -195,7 +198,8 @@ fn has_words(path: &str, name: &str) -> bool {
     !find_words(path, name).is_empty()
 }
 
-/// Splits a text into code and comments. In each, the other one and literals are blanked, so offsets stay the same.
+/// Splits a text into code and comments. In each, the other one and literals are blanked, so offsets stay the
+/// same.
 fn split(text: &str) -> (String, String) {
     let chars: Vec<(usize, char)> = text.char_indices().collect();
     let mut code = String::with_capacity(text.len());
@@ -279,7 +283,8 @@ fn raw_end(at: &impl Fn(usize) -> char, start: usize, end: usize) -> Option<(usi
     Some(((k + 1 + hashes).min(end), false))
 }
 
-/// The items that only tests have, also those of the feature `testing`: up to their `;`, or to their closing brace.
+/// The items that only tests have, also those of the feature `testing`: up to their `;`, or to their closing
+/// brace.
 fn test_ranges(code: &str) -> Vec<(usize, usize)> {
     let mut ranges: Vec<(usize, usize)> = Vec::new();
     let conditions = code.match_indices("#[cfg(");

@@ -1,5 +1,6 @@
-//! An application's load on three brokers with three replicas: 5,000 keyed JSON events a second, idempotent and compressed with lz4, which
-//! groups read meanwhile. Its batches are small, and most partitions of a fetch have nothing new. CPU time is that of the brokers' processes.
+//! An application's load on three brokers with three replicas: 5,000 keyed JSON events a second, idempotent
+//! and compressed with lz4, which groups read meanwhile. Its batches are small, and most partitions of a
+//! fetch have nothing new. CPU time is that of the brokers' processes.
 
 use std::io::{BufRead as _, BufReader, Lines, Write as _};
 use std::path::Path;
@@ -68,7 +69,8 @@ impl Application {
         format!("application{library}-{}{groups}{tls}", self.partitions)
     }
 
-    /// Runs the loads one after another: those without TLS on one cluster, the others on a second one. A JVM then has compiled its code.
+    /// Runs the loads one after another: those without TLS on one cluster, the others on a second one. A JVM
+    /// then has compiled its code.
     pub fn measure_all(loads: &[Self], subject: Subject, folder: &Path, tls: &Tls, table: &mut Table) {
         for tls in [None, Some(tls)] {
             let loads: Vec<Self> =
@@ -155,7 +157,8 @@ struct Latency {
     p99_ms: f64,
 }
 
-/// The process of `client.py` or `Client.java`. It ends if records do not arrive within two minutes, and the methods then return `None`.
+/// The process of `client.py` or `Client.java`. It ends if records do not arrive within two minutes, and the
+/// methods then return `None`.
 struct Client {
     process: Child,
     answers: Lines<BufReader<ChildStdout>>,

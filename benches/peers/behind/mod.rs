@@ -1,5 +1,6 @@
-//! Readers that are behind: each reads 2 GB once. The other loads read the same pages again and again, which hides what the first read of a
-//! page costs. CPU time is that of the broker's process, or of the thread of the [`sendfile`] loop.
+//! Readers that are behind: each reads 2 GB once. The other loads read the same pages again and again, which
+//! hides what the first read of a page costs. CPU time is that of the broker's process, or of the thread of
+//! the [`sendfile`] loop.
 
 #![allow(clippy::cast_possible_truncation, clippy::cast_possible_wrap, clippy::cast_sign_loss)]
 
@@ -142,9 +143,11 @@ impl Behind {
         broker
     }
 
-    /// Writes the records into a new directory in `folder`, and measures two reads. Returns what serves the records, and the directory.
+    /// Writes the records into a new directory in `folder`, and measures two reads. Returns what serves the
+    /// records, and the directory.
     ///
-    /// Some virtual machines empty their page cache from time to time. A read then comes from the disk, and everything is repeated.
+    /// Some virtual machines empty their page cache from time to time. A read then comes from the disk, and
+    /// everything is repeated.
     fn measure_from_memory<S>(
         self,
         subject: &'static str,
@@ -186,7 +189,8 @@ impl Behind {
         table.add(subject.name(), self.figure("until it is in sync", "s", begun.elapsed().as_secs_f64()));
     }
 
-    /// The loop reads beside the same broker, which shows what any such reader takes from the other processes of this machine.
+    /// The loop reads beside the same broker, which shows what any such reader takes from the other processes
+    /// of this machine.
     fn measure_neighbours(self, subject: Subject, data: &Path, table: &mut Table) {
         let mut broker = subject.start(data, &[]);
         let connect = connect(&broker, None);
@@ -218,8 +222,9 @@ impl Behind {
     fn write(self, connect: &str, data: &Path) {
         let Shape { batch_bytes, partitions } = self.shape;
         ketcd(&format!(
-            "perf produce --topic {TOPIC} -p {partitions} --connections {partitions} --inflight 2 --batch-bytes {batch_bytes} \
-             --record-size {RECORD_BYTES} --records {RECORDS} --warmup 0s --timeout 2m {connect}"
+            "perf produce --topic {TOPIC} -p {partitions} --connections {partitions} --inflight 2 \
+             --batch-bytes {batch_bytes} --record-size {RECORD_BYTES} --records {RECORDS} --warmup 0s \
+             --timeout 2m {connect}"
         ));
         cpu::write_back(data);
     }

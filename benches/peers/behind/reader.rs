@@ -1,5 +1,5 @@
-//! A consumer that reads a topic once, with one fetch at a time. It looks only at the headers of batches, so it costs little more than
-//! receiving them.
+//! A consumer that reads a topic once, with one fetch at a time. It looks only at the headers of batches, so
+//! it costs little more than receiving them.
 
 use std::collections::VecDeque;
 use std::io::{Read, Write};
@@ -18,7 +18,8 @@ use rustls::{ClientConfig, ClientConnection, RootCertStore, StreamOwned};
 
 use super::TOPIC;
 
-/// The version of Fetch. This one has no sessions, which librdkafka does not use either, and its response is easy to write by hand.
+/// The version of Fetch. This one has no sessions, which librdkafka does not use either, and its response is
+/// easy to write by hand.
 pub const VERSION: i16 = 4;
 /// The defaults of Kafka's consumer for a partition and for a response.
 const PARTITION_BYTES: i32 = 1 << 20;
@@ -87,8 +88,8 @@ impl Reader {
     }
 }
 
-/// Moves the offsets behind the batches of a response, and returns their size. As in Kafka's consumer, partitions that got records go to
-/// the end of the next request.
+/// Moves the offsets behind the batches of a response, and returns their size. As in Kafka's consumer,
+/// partitions that got records go to the end of the next request.
 fn advance(unread: &mut VecDeque<(i32, i64)>, mut frame: Bytes) -> usize {
     let _correlation_id = frame.get_i32();
     let response = FetchResponse::decode(&mut frame, VERSION).expect("a response to Fetch");

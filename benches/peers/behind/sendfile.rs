@@ -1,5 +1,5 @@
-//! The limit for any broker: a loop that answers fetches with `sendfile`. It checks nothing and searches nothing, because all its batches
-//! have one size.
+//! The limit for any broker: a loop that answers fetches with `sendfile`. It checks nothing and searches
+//! nothing, because all its batches have one size.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};

@@ -9,7 +9,8 @@ use serde::de::DeserializeOwned;
 
 use crate::prelude::*;
 
-/// How Apache Kafka refuses to change another broker. The error code does not tell, because it is also that of an invalid value.
+/// How Apache Kafka refuses to change another broker. The error code does not tell, because it is also that
+/// of an invalid value.
 const WRONG_BROKER: &str = "Unexpected broker id";
 
 impl Cluster {
@@ -77,8 +78,8 @@ impl Cluster {
     }
 }
 
-/// Where `min.insync.replicas` comes from, unless it was set for all brokers at run time. Brokers report that in either case, because
-/// Kafka's controller copies the static value (KIP-966).
+/// Where `min.insync.replicas` comes from, unless it was set for all brokers at run time. Brokers report that
+/// in either case, because Kafka's controller copies the static value (KIP-966).
 async fn static_source(peer: &mut BrokerConn, resource: &Resource) -> Option<ConfigSource> {
     let for_all = configs::describe_one(peer, &Resource::AllBrokers, Some(&[MIN_IN_SYNC])).await.ok()?;
     if !for_all.is_empty() {

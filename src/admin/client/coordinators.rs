@@ -1,4 +1,5 @@
-//! Finds the coordinators of groups and of transactions, and sends requests to them; retries while a coordinator moves or loads.
+//! Finds the coordinators of groups and of transactions, and sends requests to them; retries while a
+//! coordinator moves or loads.
 
 use std::time::Duration;
 
@@ -39,8 +40,9 @@ impl Kind {
 }
 
 impl Cluster {
-    /// Sends a request to the coordinator of `id`. `request` builds the request for a version, `code` returns the error code of the
-    /// response. While the coordinator moves, is unavailable or loads, it is looked up again and the request repeated, up to the timeout.
+    /// Sends a request to the coordinator of `id`. `request` builds the request for a version, `code` returns
+    /// the error code of the response. While the coordinator moves, is unavailable or loads, it is looked up
+    /// again and the request repeated, up to the timeout.
     pub async fn call_coordinator<R: Request>(
         &mut self,
         kind: Kind,
@@ -63,8 +65,9 @@ impl Cluster {
         .await
     }
 
-    /// Sends a request to every broker, and returns each response with the broker's id, and an error for each part that is missing. While
-    /// there is one, all are asked again, up to the timeout: what a lost broker has coordinated moves to the others.
+    /// Sends a request to every broker, and returns each response with the broker's id, and an error for each
+    /// part that is missing. While there is one, all are asked again, up to the timeout: what a lost broker
+    /// has coordinated moves to the others.
     pub async fn call_coordinators<R: Request + Clone>(
         &mut self,
         kind: Kind,

@@ -1,4 +1,5 @@
-//! Results with gaps. One broker or partition that fails must not hide what the others know: its error is noted, and reported at the end.
+//! Results with gaps. One broker or partition that fails must not hide what the others know: its error is
+//! noted, and reported at the end.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -12,7 +13,8 @@ use crate::prelude::*;
 
 /// The most causes that are reported.
 const CAUSES_MAX: usize = 5;
-/// A probe costs a broker no work, so it gets only a part of the timeout: this fraction, but not less than [`PROBE_TIMEOUT_MIN`].
+/// A probe costs a broker no work, so it gets only a part of the timeout: this fraction, but not less than
+/// [`PROBE_TIMEOUT_MIN`].
 const PROBE_TIMEOUT_PART: u32 = 4;
 const PROBE_TIMEOUT_MIN: Duration = Duration::from_secs(3);
 
@@ -31,7 +33,8 @@ impl Gaps {
         self.unreachable.entry(id).or_insert_with(named).clone()
     }
 
-    /// The value, if there is one. Otherwise the error is noted, and its cause is returned as the mark of what is missing.
+    /// The value, if there is one. Otherwise the error is noted, and its cause is returned as the mark of
+    /// what is missing.
     pub fn note<T>(&mut self, result: Outcome<T>) -> Result<T, String> {
         result.map_err(|error| {
             let cause = error.cause.clone();
@@ -69,7 +72,8 @@ pub const fn may_pass(error: &Error) -> bool {
 }
 
 impl Cluster {
-    /// As [`Cluster::call_brokers`], for a result that may be incomplete: a broker that does not respond is not asked again.
+    /// As [`Cluster::call_brokers`], for a result that may be incomplete: a broker that does not respond is
+    /// not asked again.
     pub async fn poll_brokers<R: Request>(
         &mut self,
         requests: Vec<(i32, R)>,
@@ -120,7 +124,8 @@ impl Cluster {
         })
     }
 
-    /// Sets the addresses at which brokers are asked until the next metadata. A broker that had another address `before` gets a new attempt.
+    /// Sets the addresses at which brokers are asked until the next metadata. A broker that had another
+    /// address `before` gets a new attempt.
     pub fn set_brokers(&mut self, brokers: Vec<MetadataResponseBroker>, before: &[MetadataResponseBroker]) {
         for broker in &brokers {
             if before.iter().any(|old| old.node_id == broker.node_id && address_of(old) != address_of(broker))

@@ -1,6 +1,8 @@
-//! Kafka protocol client for a whole cluster: bootstrap list, metadata, one connection per broker, partition leaders, coordinators.
+//! Kafka protocol client for a whole cluster: bootstrap list, metadata, one connection per broker, partition
+//! leaders, coordinators.
 //!
-//! [`Cluster::open`] and [`Cluster::refresh`] return boxed futures, so that the crates above do not compile connections and logins again.
+//! [`Cluster::open`] and [`Cluster::refresh`] return boxed futures, so that the crates above do not compile
+//! connections and logins again.
 
 pub mod configs;
 pub mod coordinators;
@@ -70,7 +72,8 @@ pub struct Cluster {
     pub isolation: Isolation,
     /// What is missing in the result so far.
     pub gaps: Gaps,
-    /// The permissions of the user for whom the broker of this process asks. The other brokers do not know that user.
+    /// The permissions of the user for whom the broker of this process asks. The other brokers do not know
+    /// that user.
     permissions: Option<MayDescribe>,
 }
 
@@ -109,8 +112,8 @@ impl Cluster {
         }
     }
 
-    /// Forgets what is out of date after a pause: metadata, coordinators, errors, and connections that a broker has closed. Continues
-    /// with the connection `first` of a user, who has these `permissions`.
+    /// Forgets what is out of date after a pause: metadata, coordinators, errors, and connections that a
+    /// broker has closed. Continues with the connection `first` of a user, who has these `permissions`.
     pub fn resume(&mut self, first: BrokerConn, permissions: Option<MayDescribe>) {
         self.first = first;
         self.permissions = permissions;
@@ -180,10 +183,12 @@ impl Cluster {
         Ok(self.first.call(request).await?)
     }
 
-    /// As [`Cluster::ask`], for a request that may be repeated. The bootstrap broker may be down while others are up.
+    /// As [`Cluster::ask`], for a request that may be repeated. The bootstrap broker may be down while others
+    /// are up.
     async fn ask_with_failover<R: Request>(&mut self, request: &R, version: i16) -> Outcome<R::Response> {
         if std::mem::take(&mut self.first_may_be_silent) && self.own.is_none() {
-            // New connections are tried side by side, so a silent host does not cost the timeout again. If all fail, the old one may work.
+            // New connections are tried side by side, so a silent host does not cost the timeout again. If
+            // all fail, the old one may work.
             let _ = self.replace_first().await;
         }
 
@@ -201,7 +206,8 @@ impl Cluster {
         check(what, code, message.as_deref()).map_err(|error| error.at(self.address()))
     }
 
-    /// Sends requests to several brokers at the same time, in the highest version that both sides support, but not above `version_max`.
+    /// Sends requests to several brokers at the same time, in the highest version that both sides support,
+    /// but not above `version_max`.
     pub async fn call_brokers<R: Request>(
         &mut self,
         requests: Vec<(i32, R)>,
@@ -285,8 +291,8 @@ impl Cluster {
         Ok(metadata.brokers.iter().map(|broker| broker.node_id.0).collect())
     }
 
-    /// Requests the cluster's metadata: all topics, or only those named. The broker creates missing topics if `create` and its configuration
-    /// allow it.
+    /// Requests the cluster's metadata: all topics, or only those named. The broker creates missing topics if
+    /// `create` and its configuration allow it.
     pub fn refresh<'a: 'b, 'b>(
         &'a mut self,
         topics: Option<&'b [&str]>,
@@ -347,12 +353,14 @@ impl Cluster {
 
     fn advertised_address_help(&self, id: i32, address: &str) -> String {
         format!(
-            "{} responded, but advertises broker {id} as {address}: its advertised.listeners must be reachable from here",
+            "{} responded, but advertises broker {id} as {address}: its advertised.listeners must be \
+             reachable from here",
             self.first.address()
         )
     }
 
-    /// Whether a user can authenticate with this password. `None` if the listener offers SCRAM with none of its `hashes`.
+    /// Whether a user can authenticate with this password. `None` if the listener offers SCRAM with none of
+    /// its `hashes`.
     pub async fn accepts(
         &self,
         user: &str,
@@ -452,7 +460,8 @@ fn unknown_broker(id: i32) -> Error {
         .help("list the brokers: ketcd cluster")
 }
 
-/// Tries the addresses in their order. An attempt goes on while the next ones begin, so a silent host does not cost the timeout.
+/// Tries the addresses in their order. An attempt goes on while the next ones begin, so a silent host does
+/// not cost the timeout.
 async fn connect_to_any(
     security: &ClientSecurity,
     bootstrap: &[String],

@@ -30,8 +30,8 @@ pub enum Isolation {
 }
 
 impl Cluster {
-    /// The offset of the first record of each partition with the timestamp `at` or a later one. Partitions without such a record or without
-    /// a leader are left out.
+    /// The offset of the first record of each partition with the timestamp `at` or a later one. Partitions
+    /// without such a record or without a leader are left out.
     pub async fn offsets(
         &mut self,
         topic: &MetadataResponseTopic,
@@ -95,8 +95,8 @@ impl Cluster {
         found
     }
 
-    /// The high watermark that a fetch from `offset` returns. A new leader tells it although it may be behind that of the old one, and
-    /// refuses ListOffsets for that reason (KIP-207).
+    /// The high watermark that a fetch from `offset` returns. A new leader tells it although it may be behind
+    /// that of the old one, and refuses ListOffsets for that reason (KIP-207).
     pub async fn high_watermark(
         &mut self,
         topic: &MetadataResponseTopic,
@@ -120,7 +120,8 @@ impl Cluster {
         response.responses.into_iter().flat_map(|topic| topic.partitions).find(|data| data.error_code == 0)
     }
 
-    /// The timestamp of the first record from `offset` on; `Some(None)` if only markers of transactions follow, `None` if it cannot be read.
+    /// The timestamp of the first record from `offset` on; `Some(None)` if only markers of transactions
+    /// follow, `None` if it cannot be read.
     pub async fn timestamp_at(
         &mut self,
         topic: &MetadataResponseTopic,

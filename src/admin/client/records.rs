@@ -26,7 +26,8 @@ pub enum Acks {
     Leader = 1,
 }
 
-/// The highest usable version of Produce and Fetch: from 13 on, they identify topics by id, which old clusters do not have.
+/// The highest usable version of Produce and Fetch: from 13 on, they identify topics by id, which old
+/// clusters do not have.
 #[inline]
 pub const fn version_max(topic: &MetadataResponseTopic) -> i16 {
     if topic.topic_id.is_nil() { 12 } else { i16::MAX }
@@ -56,8 +57,8 @@ pub fn produce_request(
     ProduceRequest::default().with_acks(acks as i16).with_timeout_ms(timeout_ms).with_topic_data(vec![topic])
 }
 
-/// Reads each partition from an offset on, without a session (KIP-227). The broker may `wait` for a record. `bytes_max` applies to each
-/// partition; a larger batch is returned anyway (KIP-74).
+/// Reads each partition from an offset on, without a session (KIP-227). The broker may `wait` for a record.
+/// `bytes_max` applies to each partition; a larger batch is returned anyway (KIP-74).
 pub fn fetch_request(
     topic: &MetadataResponseTopic,
     from: impl IntoIterator<Item = (i32, i64)>,

@@ -37,7 +37,8 @@ pub struct Position {
     pub start: i64,
     /// The position. An offset that the user named may be outside of the log.
     pub offset: i64,
-    /// The log end offset before the position was looked up: records that were written meanwhile are after it.
+    /// The log end offset before the position was looked up: records that were written meanwhile are after
+    /// it.
     pub end: i64,
 }
 
@@ -57,7 +58,8 @@ impl FromStr for Start {
             return Ok(if number < 0 { Self::Last(number.saturating_neg()) } else { Self::Offset(number) });
         }
         timestamp(text).map(Self::Time).or_else(|| duration(text).map(Self::Ago)).ok_or_else(|| {
-            "give start, end, OFFSET, -N (the last N), @MILLIS, a time like 2026-01-31T12:00:00Z, or an age like 10m"
+            "give start, end, OFFSET, -N (the last N), @MILLIS, a time like 2026-01-31T12:00:00Z, or an age \
+             like 10m"
                 .to_owned()
         })
     }
@@ -72,7 +74,8 @@ fn timestamp(text: &str) -> Option<Millis> {
     Some(offset.to_timestamp(time).ok()?.as_millisecond())
 }
 
-/// A duration as people write it (`90m`), or in ISO 8601 (`PT1H30M`) without months and years, whose length differs.
+/// A duration as people write it (`90m`), or in ISO 8601 (`PT1H30M`) without months and years, whose length
+/// differs.
 pub fn duration(text: &str) -> Option<Duration> {
     let iso =
         || SpanParser::new().parse_span(text).ok()?.to_duration(SpanRelativeTo::days_are_24_hours()).ok();
@@ -93,8 +96,9 @@ impl Start {
 
     /// As [`Self::resolve`], for the deletion of the records before the position.
     ///
-    /// A new leader does not tell its end until its followers have caught up (KIP-207), which they never do on full disks. Its high watermark
-    /// then counts as the end. That may be too low, so fewer records are deleted than the user has asked for, and never more.
+    /// A new leader does not tell its end until its followers have caught up (KIP-207), which they never do
+    /// on full disks. Its high watermark then counts as the end. That may be too low, so fewer records are
+    /// deleted than the user has asked for, and never more.
     pub async fn resolve_for_deletion(
         self,
         cluster: &mut Cluster,
@@ -147,8 +151,8 @@ impl Start {
         }
         let mut topic = topic.clone();
         topic.partitions.retain(|one| partitions.is_empty() || partitions.contains(&one.partition_index));
-        // The end comes first. If no record is as new as `since`, the position is the end, and a record that is written between the
-        // requests must not be before it.
+        // The end comes first. If no record is as new as `since`, the position is the end, and a record that
+        // is written between the requests must not be before it.
         let ends = cluster.offsets(&topic, END).await?;
         let newer = match self.since() {
             Some(ms) => cluster.offsets(&topic, ms).await?,
@@ -164,8 +168,8 @@ impl Start {
         places.collect()
     }
 
-    /// The log start offset in a response. A tiered partition does not know it without its manifest. It then counts as 0 if the position
-    /// does not depend on it: the local start would make a group skip records.
+    /// The log start offset in a response. A tiered partition does not know it without its manifest. It then
+    /// counts as 0 if the position does not depend on it: the local start would make a group skip records.
     pub fn log_start(self, listed: Option<Outcome<i64>>) -> Outcome<i64> {
         let codes = [ErrorCode::KafkaStorageError, ErrorCode::LeaderNotAvailable];
         match listed {
@@ -190,7 +194,8 @@ impl Start {
         }
     }
 
-    /// The offset in a log from `start` to `end`; `newer` is the offset of the first record that is new enough.
+    /// The offset in a log from `start` to `end`; `newer` is the offset of the first record that is new
+    /// enough.
     pub fn offset(self, start: i64, newer: Option<i64>, end: i64) -> i64 {
         match self {
             Self::Start => start,

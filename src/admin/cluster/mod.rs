@@ -170,7 +170,8 @@ fn of_partitions(names: &[String], state: &str, consequence: &str) -> Option<Str
     Some(message.to_string())
 }
 
-/// Each text once, with the brokers that report it: all brokers usually have the same etcd and the same settings.
+/// Each text once, with the brokers that report it: all brokers usually have the same etcd and the same
+/// settings.
 fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
     let mut by_text: BTreeMap<&str, Vec<String>> = BTreeMap::new();
     for warning in reported {

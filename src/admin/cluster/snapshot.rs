@@ -22,7 +22,8 @@ const WITH_FENCED: i16 = 2;
 const CONTROLLER_POLLS: usize = 10;
 const CONTROLLER_PAUSE: Duration = Duration::from_millis(100);
 
-/// A problem or a warning that a broker reports ([`PROBLEMS`], [`WARNINGS`]). A newer broker may report more kinds.
+/// A problem or a warning that a broker reports ([`PROBLEMS`], [`WARNINGS`]). A newer broker may report more
+/// kinds.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrokerProblem {
     /// The broker; not in its own report.
@@ -91,7 +92,8 @@ impl ClusterSnapshot {
         self.problems.iter().any(|problem| problem.broker == id && problem.kind == kind.name())
     }
 
-    /// A broker that follows etcd, if another one does not. The metadata may be from that other one: a bootstrap address has no id.
+    /// A broker that follows etcd, if another one does not. The metadata may be from that other one: a
+    /// bootstrap address has no id.
     fn better_source(&self) -> Option<i32> {
         let doubt =
             |id: i32| (self.reports(id, ProblemKind::EtcdUnreachable), self.reports(id, ProblemKind::Fenced));
@@ -113,7 +115,8 @@ impl ClusterSnapshot {
     }
 }
 
-/// Queries every broker, also the fenced ones. The metadata is that of a broker that has etcd, if there is one.
+/// Queries every broker, also the fenced ones. The metadata is that of a broker that has etcd, if there is
+/// one.
 pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot> {
     let mut seen = query_brokers(cluster, &[]).await?;
     if let Some(id) = seen.better_source()
@@ -133,8 +136,8 @@ pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot>
     Ok(seen)
 }
 
-/// The metadata of the bootstrap broker, and the reports of the brokers that it knows. Those that were asked `before` and did not respond
-/// are asked again only at another address.
+/// The metadata of the bootstrap broker, and the reports of the brokers that it knows. Those that were asked
+/// `before` and did not respond are asked again only at another address.
 async fn query_brokers(cluster: &mut Cluster, before: &[MetadataResponseBroker]) -> Outcome<ClusterSnapshot> {
     let metadata = metadata_with_controller(cluster).await?;
     let mut seen = ClusterSnapshot { metadata, fenced: fenced(cluster).await?, ..ClusterSnapshot::default() };
@@ -170,7 +173,8 @@ async fn metadata_with_controller(cluster: &mut Cluster) -> Outcome<MetadataResp
     cluster.all_topics().await.cloned()
 }
 
-/// Another broker may have got the address of a fenced one, but a broker reports problems only under its own id.
+/// Another broker may have got the address of a fenced one, but a broker reports problems only under its own
+/// id.
 async fn is_at_last_address(cluster: &mut Cluster, id: i32) -> bool {
     let Ok(peer) = cluster.broker(id).await else { return false };
     matches!(peer.broker_config_entry(id, PROBLEMS.name).await, Ok(Some(_)))
@@ -209,7 +213,8 @@ async fn is_denied(peer: &mut BrokerConn, id: i32) -> bool {
     described.is_err_and(|error| error.is(ErrorCode::ClusterAuthorizationFailed))
 }
 
-/// Parses a list of problems or warnings. An unknown format becomes one with the raw value as text, so that it is not hidden.
+/// Parses a list of problems or warnings. An unknown format becomes one with the raw value as text, so that
+/// it is not hidden.
 fn read_problems(value: &str) -> Vec<BrokerProblem> {
     serde_json::from_str(value).unwrap_or_else(|_| {
         vec![BrokerProblem { broker: 0, kind: "unknown".to_owned(), count: 1, text: value.to_owned() }]

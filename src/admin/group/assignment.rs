@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use ketcd_base::types::words;
 use ketcd_protocol::messages::consumer_protocol;
 
-/// Partitions by topic; `None` if the bytes are not a consumer assignment. Empty bytes are an empty assignment.
+/// Partitions by topic; `None` if the bytes are not a consumer assignment. Empty bytes are an empty
+/// assignment.
 pub fn read(bytes: &[u8]) -> Option<BTreeMap<String, Vec<i32>>> {
     let mut topics: BTreeMap<String, Vec<i32>> = BTreeMap::new();
     if bytes.is_empty() {

@@ -8,7 +8,8 @@ use crate::client::offsets::{ByPartition, END, Isolation};
 use crate::prelude::*;
 use crate::txn::open::{describe_producers, open_in};
 
-/// The oldest open transaction of a partition, as `-o json` prints it. What the user may not describe is left out.
+/// The oldest open transaction of a partition, as `-o json` prints it. What the user may not describe is left
+/// out.
 #[derive(Debug, Clone, Default, Serialize)]
 pub struct OldestTransaction {
     pub last_stable_offset: i64,
@@ -34,7 +35,8 @@ impl OldestTransaction {
     }
 }
 
-/// Finds them for the partitions with these high watermarks. They only explain a lag, so an error leaves out a part and fails nothing.
+/// Finds them for the partitions with these high watermarks. They only explain a lag, so an error leaves out
+/// a part and fails nothing.
 pub async fn oldest_transactions(
     cluster: &mut Cluster,
     ends: &ByPartition<i64>,

@@ -5,7 +5,8 @@ use super::members::describe_existing;
 use crate::client::coordinators::Kind;
 use crate::prelude::*;
 
-/// Returns the number of the group's offsets. Fails if the group has members. With `dry_run`, the group stays.
+/// Returns the number of the group's offsets. Fails if the group has members. With `dry_run`, the group
+/// stays.
 pub async fn delete(cluster: &mut Cluster, name: &str, dry_run: bool) -> Outcome<usize> {
     let group = describe_existing(cluster, name).await?;
     group.refuse_if_active("deleted")?;

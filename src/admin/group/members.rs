@@ -76,7 +76,8 @@ impl Group {
         }
     }
 
-    /// Fails if the group has members: they would not notice other offsets, and would overwrite them with their next commit.
+    /// Fails if the group has members: they would not notice other offsets, and would overwrite them with
+    /// their next commit.
     pub fn refuse_if_active(&self, done: &str) -> Outcome {
         if self.members.is_empty() && matches!(self.state.as_str(), "Empty" | "Dead") {
             return Ok(());

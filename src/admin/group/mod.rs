@@ -1,4 +1,5 @@
-//! Groups of all types and their offsets. Read first: [`members`] and [`committed`], which the others combine.
+//! Groups of all types and their offsets. Read first: [`members`] and [`committed`], which the others
+//! combine.
 
 pub mod assignment;
 pub mod blocked;

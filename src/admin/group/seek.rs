@@ -23,8 +23,8 @@ pub struct Move {
     pub end: i64,
 }
 
-/// The offsets to commit for a position in `partitions` of topic `name` (all, if empty). Offsets outside of the log are moved to its
-/// nearer end.
+/// The offsets to commit for a position in `partitions` of topic `name` (all, if empty). Offsets outside of
+/// the log are moved to its nearer end.
 pub async fn moves_to(
     cluster: &mut Cluster,
     to: Start,

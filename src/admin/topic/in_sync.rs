@@ -1,4 +1,5 @@
-//! Finds the partitions that refuse writes with `acks=all`, because fewer replicas are in sync than `min.insync.replicas` asks for.
+//! Finds the partitions that refuse writes with `acks=all`, because fewer replicas are in sync than
+//! `min.insync.replicas` asks for.
 
 use std::collections::{BTreeMap, BTreeSet};
 

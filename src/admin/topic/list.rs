@@ -24,8 +24,8 @@ pub struct ListQuery {
     pub records: bool,
 }
 
-/// The number of offsets between the starts and the ends of a topic's partitions. A topic has fewer records than that if it is compacted or
-/// has transactions.
+/// The number of offsets between the starts and the ends of a topic's partitions. A topic has fewer records
+/// than that if it is compacted or has transactions.
 #[derive(Debug, Default, Serialize)]
 pub struct RecordCount {
     pub records: i64,

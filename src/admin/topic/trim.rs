@@ -72,7 +72,8 @@ pub async fn send(
 }
 
 impl Trimmed {
-    /// Fails if the broker has refused. The response has no field for a message, so this explains the codes that DeleteRecords uses.
+    /// Fails if the broker has refused. The response has no field for a message, so this explains the codes
+    /// that DeleteRecords uses.
     pub fn of(
         cluster: &Cluster,
         topic: &MetadataResponseTopic,
@@ -85,10 +86,12 @@ impl Trimmed {
 
         match ErrorCode::from_code(result.error_code) {
             Some(ErrorCode::PolicyViolation) => {
-                let why = "the topic is compacted, and records can be deleted only if cleanup.policy includes delete";
+                let why = "the topic is compacted, and records can be deleted only if cleanup.policy \
+                    includes delete";
                 let remedies = vec![
                     format!(
-                        "allow it: ketcd topic alter {name} -c cleanup.policy=compact,delete -c retention.ms=-1"
+                        "allow it: ketcd topic alter {name} -c cleanup.policy=compact,delete -c \
+                         retention.ms=-1"
                     ),
                     "without retention.ms=-1, that policy also lets old records expire".to_owned(),
                 ];

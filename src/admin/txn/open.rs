@@ -46,7 +46,8 @@ pub async fn open_in(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> Ou
     Ok(open)
 }
 
-/// The transactional ids of the producers of these transactions, and an error for each coordinator or id that cannot be asked.
+/// The transactional ids of the producers of these transactions, and an error for each coordinator or id that
+/// cannot be asked.
 pub async fn describe_producers(
     cluster: &mut Cluster,
     open: &[OpenTransaction],

@@ -47,7 +47,8 @@ async fn attempt(mut address: SocketAddr, port: u16) -> io::Result<TcpStream> {
     Ok(socket)
 }
 
-/// Combines the errors of all addresses. The result is "refused" only if the host cannot be running at another address.
+/// Combines the errors of all addresses. The result is "refused" only if the host cannot be running at
+/// another address.
 fn failure(errors: Vec<io::Error>) -> ConnectError {
     let is_refusal = |error: &io::Error| error.kind() == ErrorKind::ConnectionRefused;
     // For example IPv6 on a host without it.

@@ -1,7 +1,8 @@
 //! Looks up host names, and caches the last result for each.
 //!
-//! The system's resolver blocks and cannot be cancelled. So each look-up has a thread of its own: it goes on when its callers stop waiting,
-//! and no runtime waits for it at its end. A name has at most one look-up at a time, which all callers share.
+//! The system's resolver blocks and cannot be cancelled. So each look-up has a thread of its own: it goes on
+//! when its callers stop waiting, and no runtime waits for it at its end. A name has at most one look-up at a
+//! time, which all callers share.
 
 use std::collections::HashMap;
 use std::io;
@@ -12,7 +13,8 @@ use std::time::Duration;
 use parking_lot::Mutex;
 use tokio::sync::watch;
 
-/// The longest wait for a look-up. By default, the resolver asks each of three name servers twice and waits 5 s each time.
+/// The longest wait for a look-up. By default, the resolver asks each of three name servers twice and waits
+/// 5 s each time.
 const LOOK_UP_TIMEOUT: Duration = Duration::from_secs(30);
 /// Number of names above which those without a pending look-up are forgotten.
 const NAMES_MAX: usize = 10_000;
@@ -56,7 +58,8 @@ impl DnsCache {
         Self { resolver: Arc::new(resolver), names: Arc::default() }
     }
 
-    /// The addresses of the last look-up that succeeded, or else the last error. `None`: no look-up has ended yet.
+    /// The addresses of the last look-up that succeeded, or else the last error. `None`: no look-up has ended
+    /// yet.
     pub fn last(&self, name: &str) -> Option<Found> {
         self.names.lock().get(name)?.last.clone()
     }

@@ -1,7 +1,7 @@
 //! Listens on `::1` beside `127.0.0.1`.
 //!
-//! On macOS and Debian, `localhost` means both addresses, and librdkafka picks one of them at random. A server that listens only on
-//! `127.0.0.1` refuses half of its connections there.
+//! On macOS and Debian, `localhost` means both addresses, and librdkafka picks one of them at random. A
+//! server that listens only on `127.0.0.1` refuses half of its connections there.
 
 use std::io;
 use std::net::{Ipv4Addr, Ipv6Addr, SocketAddr, TcpListener};
@@ -10,7 +10,8 @@ use socket2::{Domain, Socket, Type};
 
 use crate::{debug, warn};
 
-/// Listens on the port of `address` at `::1`, if `address` is on `127.0.0.1`. The socket is in non-blocking mode.
+/// Listens on the port of `address` at `::1`, if `address` is on `127.0.0.1`. The socket is in non-blocking
+/// mode.
 ///
 /// A failure does not stop a server, because the machine may have no IPv6.
 pub fn listen_on_ipv6_too(address: SocketAddr, backlog: i32) -> Option<TcpListener> {
@@ -23,7 +24,8 @@ pub fn listen_on_ipv6_too(address: SocketAddr, backlog: i32) -> Option<TcpListen
         Ok(listener) => Some(listener),
         Err(error) if error.kind() == io::ErrorKind::AddrInUse => {
             warn!(
-                "port {port} of ::1 is taken, so clients of localhost may reach another server: give them {address}"
+                "port {port} of ::1 is taken, so clients of localhost may reach another server: give them \
+                 {address}"
             );
             None
         }
@@ -34,8 +36,8 @@ pub fn listen_on_ipv6_too(address: SocketAddr, backlog: i32) -> Option<TcpListen
     }
 }
 
-/// The address of a client of [`listen_on_ipv6_too`], as ACLs, quotas and log lines see it. A client of `localhost` does not choose
-/// its address, so a rule for `127.0.0.1` must apply on both sockets.
+/// The address of a client of [`listen_on_ipv6_too`], as ACLs, quotas and log lines see it. A client of
+/// `localhost` does not choose its address, so a rule for `127.0.0.1` must apply on both sockets.
 pub fn as_ipv4(client: SocketAddr) -> SocketAddr {
     SocketAddr::from((Ipv4Addr::LOCALHOST, client.port()))
 }

@@ -1,9 +1,12 @@
-//! Outgoing TCP connections: to brokers, to etcd and to token providers. [`loopback`] lets a server listen on both loopback addresses.
+//! Outgoing TCP connections: to brokers, to etcd and to token providers. [`loopback`] lets a server listen on
+//! both loopback addresses.
 //!
-//! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name servers.
+//! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name
+//!   servers.
 //! - All addresses of a name are tried, and one that drops packets delays the next only briefly.
-//! - Every connection queries the resolver. While that is pending or if it fails, its last addresses are used. They may belong
-//!   to another host by now, so their failure is never [`ConnectError::Refused`], and a connection to one is [`UnconfirmedAddress`].
+//! - Every connection queries the resolver. While that is pending or if it fails, its last addresses are
+//!   used. They may belong to another host by now, so their failure is never [`ConnectError::Refused`], and a
+//!   connection to one is [`UnconfirmedAddress`].
 
 mod attempts;
 mod dns;
@@ -24,7 +27,8 @@ use hyper::Uri;
 use tokio::net::TcpStream;
 pub use unconfirmed::UnconfirmedAddress;
 
-/// How long a look-up may be pending before remembered addresses are tried. A name server that works responds within it.
+/// How long a look-up may be pending before remembered addresses are tried. A name server that works responds
+/// within it.
 const LOOK_UP_GRACE: Duration = Duration::from_millis(100);
 
 static DNS_CACHE: LazyLock<DnsCache> = LazyLock::new(DnsCache::of_system);
@@ -70,12 +74,14 @@ pub async fn connect(address: &str, timeout: Duration) -> Result<Connection, Con
     connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::Fail).await
 }
 
-/// As [`connect`], for a caller that needs to know whether the port refuses: it waits for a slow look-up if remembered addresses fail.
+/// As [`connect`], for a caller that needs to know whether the port refuses: it waits for a slow look-up if
+/// remembered addresses fail.
 pub async fn probe(address: &str, timeout: Duration) -> Result<Connection, ConnectError> {
     connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::AwaitLookUp).await
 }
 
-/// The address of `host:port` for a library that opens its own connection. Of several, it is the one that [`connect`] reaches.
+/// The address of `host:port` for a library that opens its own connection. Of several, it is the one that
+/// [`connect`] reaches.
 pub async fn choose_address(address: &str, timeout: Duration) -> Result<SocketAddr, ConnectError> {
     choose_address_with(&DNS_CACHE, address, timeout).await
 }
@@ -100,8 +106,8 @@ pub fn look_up_ahead(address: &str) {
     }
 }
 
-/// Waits until the name in `host:port` has an address, for a caller whose own deadline must not include the first look-up. After that has
-/// ended, this never waits for a slow name server again.
+/// Waits until the name in `host:port` has an address, for a caller whose own deadline must not include the
+/// first look-up. After that has ended, this never waits for a slow name server again.
 pub async fn until_resolved(address: &str) -> Result<(), ConnectError> {
     until_resolved_with(&DNS_CACHE, address).await
 }

@@ -21,10 +21,12 @@ impl Relay {
         self.0.local_addr()
     }
 
-    /// Copies between that connection and `remote` until they end. Other users of the machine could connect first, so the first message,
-    /// which begins with its length, must have `secret` at `position` after that.
+    /// Copies between that connection and `remote` until they end. Other users of the machine could connect
+    /// first, so the first message, which begins with its length, must have `secret` at `position` after
+    /// that.
     ///
-    /// Later messages wait for its response: ZooKeeper's server for TLS would answer a login before the request for the session.
+    /// Later messages wait for its response: ZooKeeper's server for TLS would answer a login before the
+    /// request for the session.
     pub async fn run(
         self,
         mut remote: impl AsyncRead + AsyncWrite + Unpin,

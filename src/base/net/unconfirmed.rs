@@ -1,7 +1,7 @@
 //! A connection to a remembered address, until a look-up says whether the name still has it.
 //!
-//! Kubernetes gives the address of a deleted pod to another one. If that is a broker too, it accepts the connection, and a follower that kept
-//! it would ask the wrong broker forever.
+//! Kubernetes gives the address of a deleted pod to another one. If that is a broker too, it accepts the
+//! connection, and a follower that kept it would ask the wrong broker forever.
 
 use std::net::{IpAddr, SocketAddr};
 use std::sync::Arc;
@@ -33,7 +33,8 @@ impl UnconfirmedAddress {
         Self { names, name, answer, ip, next_look_up: tokio::time::Instant::now() }
     }
 
-    /// Whether a later look-up has confirmed the address. Without one, the name is looked up again. Never waits.
+    /// Whether a later look-up has confirmed the address. Without one, the name is looked up again. Never
+    /// waits.
     ///
     /// Errors: the name has other addresses now, so the connection must not be used.
     pub fn is_confirmed(&mut self) -> io::Result<bool> {

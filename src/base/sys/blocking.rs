@@ -1,9 +1,11 @@
 //! Detects blocking calls in the data runtimes: threads that serve connections must never wait for a disk.
 //!
-//! A data thread calls [`forbid_blocking`] once. From then on every file system call of [`sys`](super) that may block (open, fsync,
-//! fallocate, rename, a read of absent pages) is counted, and fails an assertion in debug builds.
+//! A data thread calls [`forbid_blocking`] once. From then on every file system call of [`sys`](super) that
+//! may block (open, fsync, fallocate, rename, a read of absent pages) is counted, and fails an assertion in
+//! debug builds.
 //!
-//! A write into the page cache is not among these, because it blocks only if the disk hangs. The control thread must avoid even that.
+//! A write into the page cache is not among these, because it blocks only if the disk hangs. The control
+//! thread must avoid even that.
 
 use std::cell::Cell;
 use std::marker::PhantomData;

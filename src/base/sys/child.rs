@@ -11,7 +11,8 @@ use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process};
 
 use super::os::ParentDeathSignal;
 
-/// A child process. It gets SIGTERM when this process ends, for any reason. On Linux the end of the thread that started it is enough.
+/// A child process. It gets SIGTERM when this process ends, for any reason. On Linux the end of the thread
+/// that started it is enough.
 #[derive(Debug)]
 pub struct Child {
     process: std::process::Child,
@@ -27,7 +28,8 @@ pub enum Ended {
 }
 
 impl Ended {
-    /// Ends this process so that a shell sees the same. A script stops at Ctrl-C only if its command has died of the signal.
+    /// Ends this process so that a shell sees the same. A script stops at Ctrl-C only if its command has died
+    /// of the signal.
     pub fn end_this_process(self) -> ! {
         if self == Self::Signal(Signal::INT.as_raw()) {
             super::signals::raise_without_handler(Signal::INT);
@@ -58,7 +60,8 @@ impl std::fmt::Display for Ended {
 }
 
 impl Child {
-    /// Starts `program`. Its output is appended to the file `output`; `without` are environment variables that it does not inherit.
+    /// Starts `program`. Its output is appended to the file `output`; `without` are environment variables
+    /// that it does not inherit.
     pub fn start(
         program: &Path,
         arguments: &[impl AsRef<OsStr>],
@@ -74,7 +77,8 @@ impl Child {
         Self::spawn(command)
     }
 
-    /// Starts a command without input. It has its own process group, so that Ctrl-C in a terminal reaches only its parent.
+    /// Starts a command without input. It has its own process group, so that Ctrl-C in a terminal reaches
+    /// only its parent.
     pub fn spawn(mut command: Command) -> io::Result<Self> {
         command.stdin(Stdio::null()).process_group(0);
         Self::spawn_in_foreground(command)

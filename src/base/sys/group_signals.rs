@@ -1,7 +1,8 @@
 //! Finds out whether a signal was sent to the whole process group, or only to this process.
 //!
-//! The kernel does not tell. So a shell waits in the same process group, and reports the signals that reach it too. The alternative is to
-//! give a child a process group of its own, but then Ctrl-Z, pipes to a pager and SIGKILL for the group would no longer work as usual.
+//! The kernel does not tell. So a shell waits in the same process group, and reports the signals that reach
+//! it too. The alternative is to give a child a process group of its own, but then Ctrl-Z, pipes to a pager
+//! and SIGKILL for the group would no longer work as usual.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -13,7 +14,8 @@ use rustix::process::Signal;
 use tokio::io::{AsyncBufReadExt as _, AsyncWriteExt as _, BufReader};
 use tokio::net::UnixStream;
 
-/// The shell prints the number of each signal that it gets. It answers each line of input with an empty line, and ends with its input.
+/// The shell prints the number of each signal that it gets. It answers each line of input with an empty line,
+/// and ends with its input.
 const SCRIPT: &str = r#"
 for signal; do trap "echo $signal; interrupted=1" "$signal"; done
 while interrupted=; do
@@ -48,7 +50,8 @@ impl GroupSignals {
         Ok(group)
     }
 
-    /// Whether the group has got `signal` since the last question about it. False if the shell does not answer.
+    /// Whether the group has got `signal` since the last question about it. False if the shell does not
+    /// answer.
     pub async fn has_got(&mut self, signal: Signal) -> bool {
         let _ = tokio::time::timeout(ANSWER_WITHIN, self.read_reports()).await;
         self.reported.extract_if(.., |number| *number == signal.as_raw()).count() > 0

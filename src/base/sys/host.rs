@@ -53,13 +53,14 @@ pub fn limits() -> Limits {
     Limits { open_files, maps }
 }
 
-/// Whether Linux delays writes into the page cache, or soon will, because too many written pages wait for the disk. Costs about 50 us.
+/// Whether Linux delays writes into the page cache, or soon will, because too many written pages wait for the
+/// disk. Costs about 50 us.
 pub fn writes_wait_for_disk() -> bool {
     are_writes_delayed(&std::fs::read_to_string("/proc/vmstat").unwrap_or_default())
 }
 
-/// Linux begins to delay writes halfway between its two thresholds (`balance_dirty_pages`). Returns `true` a little earlier, because
-/// callers check only now and then.
+/// Linux begins to delay writes halfway between its two thresholds (`balance_dirty_pages`). Returns `true` a
+/// little earlier, because callers check only now and then.
 fn are_writes_delayed(vmstat: &str) -> bool {
     let pages = |name: &str| {
         let value = vmstat.lines().find_map(|line| line.strip_prefix(name)?.trim().parse::<u64>().ok());
@@ -101,8 +102,9 @@ pub fn host_name() -> String {
     rustix::system::uname().nodename().to_string_lossy().into_owned()
 }
 
-/// Makes a statically linked program look up hosts only with the code that it contains. The modules that `/etc/nsswitch.conf` names
-/// belong to another C library, and can crash it. Call this before threads are started.
+/// Makes a statically linked program look up hosts only with the code that it contains. The modules that
+/// `/etc/nsswitch.conf` names belong to another C library, and can crash it. Call this before threads are
+/// started.
 pub fn use_own_resolver() {
     #[cfg(all(target_env = "gnu", target_feature = "crt-static"))]
     {
@@ -122,7 +124,8 @@ pub fn write_to_container_log(line: &str) -> io::Result<()> {
     File::options().append(true).open("/proc/1/fd/1")?.write_all(format!("{line}\n").as_bytes())
 }
 
-/// How long a thread has been ready to run without a core. Its file stays open, so that a data thread opens none while it serves.
+/// How long a thread has been ready to run without a core. Its file stays open, so that a data thread opens
+/// none while it serves.
 #[derive(Debug)]
 pub struct RunDelay(File);
 
@@ -167,7 +170,8 @@ mod tests {
     fn writes_are_delayed_when_written_pages_come_near_the_middle_of_both_thresholds() {
         let vmstat = |dirty: u64| {
             format!(
-                "nr_dirty {dirty}\nnr_writeback 300\nnr_writeback_temp 9999\nnr_dirty_threshold 2000\nnr_dirty_background_threshold 1000\n"
+                "nr_dirty {dirty}\nnr_writeback 300\nnr_writeback_temp 9999\nnr_dirty_threshold 2000\n\
+                 nr_dirty_background_threshold 1000\n"
             )
         };
         assert!(!are_writes_delayed(&vmstat(1050)));

@@ -1,8 +1,9 @@
-//! The operating system: files, directories, memory maps, limits, signals. The only module with `unsafe`, `memmap2` and file system
-//! calls.
+//! The operating system: files, directories, memory maps, limits, signals. The only module with `unsafe`,
+//! `memmap2` and file system calls.
 //!
-//! Other modules use volumes, data files and maps, not descriptors. Calls that may wait for a disk report this to [`blocking`], which
-//! detects them on threads that must not block. This module does not depend on Kafka's formats.
+//! Other modules use volumes, data files and maps, not descriptors. Calls that may wait for a disk report
+//! this to [`blocking`], which detects them on threads that must not block. This module does not depend on
+//! Kafka's formats.
 //!
 //! Read first: [`volume`], then [`files::map`].
 

@@ -3,20 +3,23 @@
 
 use std::ops::Range;
 
-/// Unmaps the code and the constants of the program. A start uses most of them, or Linux maps them beside those that it uses, and a broker
-/// needs few of them again. The pages stay in the page cache, and the next access maps them again. A failure has no effect.
+/// Unmaps the code and the constants of the program. A start uses most of them, or Linux maps them beside
+/// those that it uses, and a broker needs few of them again. The pages stay in the page cache, and the next
+/// access maps them again. A failure has no effect.
 pub fn unmap_code() {
     let maps = std::fs::read_to_string("/proc/self/smaps").unwrap_or_default();
     let addresses = [(unmap_code as *const ()).addr(), "a constant".as_ptr().addr()];
     for range in addresses.into_iter().filter_map(|address| unchanged_map(&maps, address)) {
-        // SAFETY: the range is a read-only map of a file, none of whose pages was changed: it has the same contents afterwards.
+        // SAFETY: the range is a read-only map of a file, none of whose pages was changed: it has the same
+        // contents afterwards.
         unsafe {
             libc::madvise(std::ptr::without_provenance_mut(range.start), range.len(), libc::MADV_DONTNEED)
         };
     }
 }
 
-/// The map in `smaps` that contains `address`, if it is read-only and has no page of its own, as for a debugger's breakpoint.
+/// The map in `smaps` that contains `address`, if it is read-only and has no page of its own, as for a
+/// debugger's breakpoint.
 fn unchanged_map(smaps: &str, address: usize) -> Option<Range<usize>> {
     let mut lines = smaps.lines();
     let range = lines.by_ref().filter_map(read_only_range).find(|range| range.contains(&address))?;

@@ -1,5 +1,6 @@
-//! The SIGBUS handler. If a memory-mapped file cannot be read, the process prints one line and exits (rule S2). If a record cannot be stored
-//! through a map, because the disk is full or fails, only that copy fails (rule S1).
+//! The SIGBUS handler. If a memory-mapped file cannot be read, the process prints one line and exits
+//! (rule S2). If a record cannot be stored through a map, because the disk is full or fails, only that copy
+//! fails (rule S1).
 #![allow(unsafe_code)]
 
 use std::io;
@@ -8,9 +9,12 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering, compiler_fence};
 /// Exit code after a SIGBUS: 128 + 7, as a shell would report the signal.
 pub const SIGBUS_EXIT_CODE: i32 = 135;
 
-const REASON: &[u8] = b"ketcd: fatal: a memory-mapped log file could not be read (SIGBUS): disk error, or file truncated by another process; stopping\n";
+const REASON: &[u8] =
+    b"ketcd: fatal: a memory-mapped log file could not be read (SIGBUS): disk error, or file truncated by \
+     another process; stopping\n";
 
-/// The map that a thread stores to, for its signal handler. The atomics need no initialization, so the handler may use them.
+/// The map that a thread stores to, for its signal handler. The atomics need no initialization, so the
+/// handler may use them.
 struct Target {
     start: AtomicUsize,
     length: AtomicUsize,
@@ -25,7 +29,8 @@ thread_local! {
 /// Installs the handler for the whole process. Call it before any map is touched.
 pub fn install() -> io::Result<()> {
     let handler: extern "C" fn(libc::c_int, *mut libc::siginfo_t, *mut libc::c_void) = handle;
-    // SAFETY: the structure is plain data for which zero is valid; the handler only makes system calls that are async-signal-safe.
+    // SAFETY: the structure is plain data for which zero is valid; the handler only makes system calls that
+    // are async-signal-safe.
     let status = unsafe {
         let mut action: libc::sigaction = std::mem::zeroed();
         action.sa_sigaction = handler as libc::sighandler_t;
@@ -35,13 +40,15 @@ pub fn install() -> io::Result<()> {
     if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
 }
 
-/// Copies `bytes` to `at` in a shared map of a file, which begins at `start` and has `length` bytes. Returns `false` if the file cannot take
-/// them. Then the map has lost its file, and must be dropped.
+/// Copies `bytes` to `at` in a shared map of a file, which begins at `start` and has `length` bytes. Returns
+/// `false` if the file cannot take them. Then the map has lost its file, and must be dropped.
 ///
-/// The eight bytes from `last` on are stored after all others, atomically: if the process dies before, they keep their old values.
+/// The eight bytes from `last` on are stored after all others, atomically: if the process dies before, they
+/// keep their old values.
 ///
 /// # Safety
-/// The map is writable, contains the copied range, and has no references to its bytes. The handler is installed.
+/// The map is writable, contains the copied range, and has no references to its bytes. The handler is
+/// installed.
 pub(super) unsafe fn store(bytes: &[u8], last: usize, start: *mut u8, length: usize, at: usize) -> bool {
     let (before, rest) = bytes.split_at(last);
     let (word, after) = rest.split_first_chunk::<8>().expect("a piece has these eight bytes");
@@ -56,7 +63,8 @@ pub(super) unsafe fn store(bytes: &[u8], last: usize, start: *mut u8, length: us
             let to = start.add(at);
             std::ptr::copy_nonoverlapping(before.as_ptr(), to, before.len());
             std::ptr::copy_nonoverlapping(after.as_ptr(), to.add(last + word.len()), after.len());
-            // ORDER: a signal ends the process between two instructions, so the order of the instructions is sufficient.
+            // ORDER: a signal ends the process between two instructions, so the order of the instructions is
+            // sufficient.
             compiler_fence(Ordering::SeqCst);
             to.add(last).cast::<u64>().write_unaligned(u64::from_ne_bytes(*word));
         }

@@ -60,7 +60,8 @@ impl Listener {
         let is_from_kernel = Arc::new(AtomicBool::new(false));
         let flag = Arc::clone(&is_from_kernel);
         // SAFETY: the handler only reads its argument and stores an atomic.
-        // ORDER: handlers run in the order of their registration, so the flag is set before tokio's handler wakes a task.
+        // ORDER: handlers run in the order of their registration, so the flag is set before tokio's handler
+        // wakes a task.
         unsafe {
             signal_hook_registry::register_sigaction(signal.as_raw(), move |info| {
                 flag.store(super::os::is_from_kernel(info), Ordering::SeqCst);

@@ -24,7 +24,8 @@ impl ReservedPorts {
         Ok(port)
     }
 
-    /// Where the system allows it, the ports stay reserved: no other program gets one by chance, also while its listener restarts.
+    /// Where the system allows it, the ports stay reserved: no other program gets one by chance, also while
+    /// its listener restarts.
     pub fn allow_listeners(&mut self) {
         if !os::CAN_LISTEN_ON_BOUND_PORT {
             self.0.clear();
@@ -32,8 +33,8 @@ impl ReservedPorts {
     }
 }
 
-/// Shuts down all connections that this process has accepted at one of the addresses `listening`, also those whose threads are blocked.
-/// Their owners still close the descriptors. Returns their number.
+/// Shuts down all connections that this process has accepted at one of the addresses `listening`, also those
+/// whose threads are blocked. Their owners still close the descriptors. Returns their number.
 pub fn shut_down_accepted(listening: &[SocketAddr]) -> io::Result<usize> {
     let is_listening = |local: SocketAddr| {
         listening
@@ -49,7 +50,8 @@ pub fn shut_down_accepted(listening: &[SocketAddr]) -> io::Result<usize> {
     Ok(count)
 }
 
-/// The owner of a descriptor may close it at any time, and another one may get its number. So only a duplicate can be examined and used.
+/// The owner of a descriptor may close it at any time, and another one may get its number. So only a
+/// duplicate can be examined and used.
 fn duplicate_socket(entry: &std::fs::DirEntry) -> Option<TcpStream> {
     if !os::is_socket(&entry.path()) {
         return None;

@@ -1,4 +1,5 @@
-//! Counters without contention between threads: atomics in several copies, which are added up when they are read.
+//! Counters without contention between threads: atomics in several copies, which are added up when they are
+//! read.
 
 use std::cell::Cell;
 use std::sync::atomic::{AtomicU64, AtomicUsize, Ordering};
@@ -9,12 +10,12 @@ use crate::types::enumeration;
 /// The largest key of an API in Apache Kafka 4.3, plus one.
 pub const API_KEY_END: usize = 93;
 
-/// Number of copies of the request path's counters. Threads are assigned round-robin: with one data runtime per core, up to 16 cores each
-/// have their own copy.
+/// Number of copies of the request path's counters. Threads are assigned round-robin: with one data runtime
+/// per core, up to 16 cores each have their own copy.
 const SHARDS: usize = 16;
 
-/// Upper limits of the duration buckets in nanoseconds: 50 us to 10 s. A last bucket without a limit contains longer
-/// durations.
+/// Upper limits of the duration buckets in nanoseconds: 50 us to 10 s. A last bucket without a limit contains
+/// longer durations.
 pub(super) const BUCKET_BOUNDS_NS: [u64; 17] = [
     50_000,
     100_000,

@@ -1,4 +1,5 @@
-//! Metrics of rare events, each declared once. All threads share them; those of every request are in `counters`.
+//! Metrics of rare events, each declared once. All threads share them; those of every request are in
+//! `counters`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 
@@ -60,9 +61,11 @@ metrics! {
     REMOTE_REQUESTS = counter ketcd_remote_requests;
     /// Requests to the object store of tiered storage that failed or took too long
     REMOTE_ERRORS = counter ketcd_remote_errors;
-    /// Bytes of record batches that were copied to the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec)
+    /// Bytes of record batches that were copied to the bucket
+    /// (kafka.server:type=BrokerTopicMetrics,name=RemoteCopyBytesPerSec)
     REMOTE_COPIED_BYTES = counter ketcd_remote_copied_bytes;
-    /// Bytes of record batches that were read from the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec)
+    /// Bytes of record batches that were read from the bucket
+    /// (kafka.server:type=BrokerTopicMetrics,name=RemoteFetchBytesPerSec)
     REMOTE_FETCHED_BYTES = counter ketcd_remote_fetched_bytes;
     /// Cleanings of compacted logs that completed
     CLEANER_RUNS = counter ketcd_log_cleaner_runs;
@@ -78,35 +81,43 @@ metrics! {
     CLEANER_LAST_RUN_SECONDS = gauge ketcd_log_cleaner_last_run_seconds;
     /// Largest dirty ratio of a compacted log (kafka.log:type=LogCleanerManager,name=max-dirty-percent)
     CLEANER_DIRTY_RATIO_MAX = gauge ketcd_log_cleaner_dirty_ratio_max;
-    /// Logs that cannot be cleaned until a restart (kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count)
+    /// Logs that cannot be cleaned until a restart
+    /// (kafka.log:type=LogCleanerManager,name=uncleanable-partitions-count)
     CLEANER_UNCLEANABLE_LOGS = gauge ketcd_log_cleaner_uncleanable_logs;
-    /// ISR shrinks of partitions that this broker leads (kafka.server:type=ReplicaManager,name=IsrShrinksPerSec)
+    /// ISR shrinks of partitions that this broker leads
+    /// (kafka.server:type=ReplicaManager,name=IsrShrinksPerSec)
     ISR_SHRINKS = counter ketcd_replication_isr_shrinks;
-    /// ISR expansions of partitions that this broker leads (kafka.server:type=ReplicaManager,name=IsrExpandsPerSec)
+    /// ISR expansions of partitions that this broker leads
+    /// (kafka.server:type=ReplicaManager,name=IsrExpandsPerSec)
     ISR_EXPANDS = counter ketcd_replication_isr_expands;
-    /// ISR updates that were refused or whose response was lost (kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec)
+    /// ISR updates that were refused or whose response was lost
+    /// (kafka.server:type=ReplicaManager,name=FailedIsrUpdatesPerSec)
     ISR_FAILED_CHANGES = counter ketcd_replication_isr_failed_changes;
     /// Leader elections that this broker lost because another one was faster
     BALLOTS_LOST = counter ketcd_replication_ballots_lost;
     /// Leases of crashed brokers that this broker has ended early, to speed up the failover
     SESSIONS_ENDED = counter ketcd_replication_sessions_ended;
-    /// Times that a replica on this broker had to remove committed records because its leader lacked them, as after an unclean election
+    /// Times that a replica on this broker had to remove committed records because its leader lacked them, as
+    /// after an unclean election
     CUTS_BELOW_HIGH_WATERMARK = counter ketcd_replication_cuts_below_high_watermark;
     /// Committed records that are missing at the end of this broker's logs, and that no other replica has
     LOST_RECORDS = counter ketcd_replication_lost_records;
     /// Reassignments that this broker completed as controller
     COMPLETED_REASSIGNMENTS = counter ketcd_controller_completed_reassignments;
-    /// Records that members of share groups have accepted (kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec)
+    /// Records that members of share groups have accepted
+    /// (kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec)
     SHARE_RECORDS_ACCEPTED = counter ketcd_share_records_accepted;
     /// Records that members of share groups have released for another delivery
     SHARE_RECORDS_RELEASED = counter ketcd_share_records_released;
     /// Records that members of share groups have rejected, or found missing in a compacted batch
     SHARE_RECORDS_REJECTED = counter ketcd_share_records_rejected;
-    /// Records that were rejected or reached the limit of deliveries, in share groups without a dead-letter topic
+    /// Records that were rejected or reached the limit of deliveries, in share groups without a dead-letter
+    /// topic
     SHARE_RECORDS_GIVEN_UP = counter ketcd_share_records_given_up;
     /// Records that share groups have written to their dead-letter topics
     SHARE_RECORDS_DEAD_LETTERED = counter ketcd_share_records_dead_lettered;
-    /// Records whose lock has expired (kafka.server:type=SharePartitionMetrics,name=AcquisitionLockTimeoutPerSec)
+    /// Records whose lock has expired
+    /// (kafka.server:type=SharePartitionMetrics,name=AcquisitionLockTimeoutPerSec)
     SHARE_RECORDS_EXPIRED = counter ketcd_share_records_expired;
     /// Share partitions that lost their locks because the share coordinator did not store their state
     SHARE_PARTITIONS_DROPPED = counter ketcd_share_partitions_dropped;
@@ -144,7 +155,8 @@ pub(super) fn write(scrape: &mut Scrape<'_>) {
         counter ketcd_log_removals each removals;
         /// Client connections closed or refused, by reason (connection-close-total)
         counter ketcd_server_connections_closed each closed;
-        /// Leader elections that this broker has carried out, by kind (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
+        /// Leader elections that this broker has carried out, by kind
+        /// (kafka.controller:type=ControllerStats,name=ElectionRateAndTimeMs and
         /// UncleanLeaderElectionsPerSec)
         counter ketcd_replication_elections each elections;
     }

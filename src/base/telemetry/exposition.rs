@@ -1,5 +1,5 @@
-//! The output format of the metrics: OpenMetrics text with names `ketcd_<module>_<thing>_<unit>`. The help text
-//! contains Kafka's name, under which the metric is exported as well ([`kafka_name`]).
+//! The output format of the metrics: OpenMetrics text with names `ketcd_<module>_<thing>_<unit>`. The help
+//! text contains Kafka's name, under which the metric is exported as well ([`kafka_name`]).
 
 use std::collections::BTreeSet;
 use std::fmt;
@@ -46,7 +46,8 @@ impl Format {
     }
 }
 
-/// Converts to the older format: a counter is declared with the name of its samples, and there is no end mark.
+/// Converts to the older format: a counter is declared with the name of its samples, and there is no end
+/// mark.
 fn as_prometheus_text(text: &str) -> String {
     let mut out = String::with_capacity(text.len() + 1024);
     let mut help: Option<(&str, &str)> = None;
@@ -158,7 +159,8 @@ impl Scrape<'_> {
     }
 }
 
-/// Writes metrics. The comment above each is its help text, which may end with Kafka's name for it ([`kafka_name`]).
+/// Writes metrics. The comment above each is its help text, which may end with Kafka's name for it
+/// ([`kafka_name`]).
 ///
 /// ```text
 /// report! { scrape =>
@@ -212,10 +214,11 @@ fn requests(scrape: &mut Scrape<'_>, api_name: fn(i16) -> &'static str) {
         errors_seen().map(|(key, code, count)| (api_name(key), code.to_string(), count)).collect();
     let errors = errors.iter().map(|(api, code, count)| ([("api", *api), ("error", code)], *count as f64));
     report! { scrape =>
-        /// Time from a request's last byte until its response is ready (kafka.network:type=RequestMetrics,name=TotalTimeMs); its count is
-        /// RequestsPerSec
+        /// Time from a request's last byte until its response is ready
+        /// (kafka.network:type=RequestMetrics,name=TotalTimeMs); its count is RequestsPerSec
         histogram ketcd_server_request_duration_seconds each durations;
-        /// Errors in responses by API and Kafka error code (kafka.network:type=RequestMetrics,name=ErrorsPerSec)
+        /// Errors in responses by API and Kafka error code
+        /// (kafka.network:type=RequestMetrics,name=ErrorsPerSec)
         counter ketcd_server_request_errors each errors;
     }
 }

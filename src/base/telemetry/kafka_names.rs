@@ -1,7 +1,7 @@
 //! Additional metric names, for dashboards and alerts made for Apache Kafka.
 //!
-//! If a help text ends with the name of a JMX bean or of a kafka_exporter metric in parentheses, the metric is also
-//! exported under that name. Beans are named as by the Prometheus JMX exporter with Strimzi's rules.
+//! If a help text ends with the name of a JMX bean or of a kafka_exporter metric in parentheses, the metric
+//! is also exported under that name. Beans are named as by the Prometheus JMX exporter with Strimzi's rules.
 
 /// The additional name of a metric with this help text, if any. For a counter without `_total`.
 pub fn kafka_name(help: &str) -> Option<String> {

@@ -1,5 +1,5 @@
-//! Limits log lines about clients to one per second and key (rule X13). A client must not be able to choose its key: with many keys it could
-//! write any number of lines, and suppress those about others.
+//! Limits log lines about clients to one per second and key (rule X13). A client must not be able to choose
+//! its key: with many keys it could write any number of lines, and suppress those about others.
 
 use std::collections::HashMap;
 use std::hash::Hash;
@@ -10,7 +10,8 @@ use parking_lot::Mutex;
 /// Minimum time between two lines about a client.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Maximum number of remembered clients. If there are lines about more of them within one second, the others only appear in the metrics.
+/// Maximum number of remembered clients. If there are lines about more of them within one second, the others
+/// only appear in the metrics.
 const PEERS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
@@ -32,7 +33,8 @@ impl<K> Default for LineLimit<K> {
 }
 
 impl<K: Hash + Eq> LineLimit<K> {
-    /// Whether a line about `peer` may be logged `now`. If so, returns the number of lines suppressed since the last one.
+    /// Whether a line about `peer` may be logged `now`. If so, returns the number of lines suppressed since
+    /// the last one.
     pub fn admit(&self, peer: K, now: Duration) -> Option<u32> {
         let mut peers = self.peers.lock();
         if let Some(known) = peers.get_mut(&peer) {

@@ -100,8 +100,8 @@ fn parse_level(level: &str) -> Result<EnvFilter, LoggingError> {
         .map_err(|error| LoggingError::Level { level: level.to_owned(), reason: error.to_string() })
 }
 
-/// The message and fields of the pretty format, without control characters: data of clients can neither forge a line nor control a terminal (rule
-/// X13).
+/// The message and fields of the pretty format, without control characters: data of clients can neither forge
+/// a line nor control a terminal (rule X13).
 struct PrettyFields;
 
 impl<'writer> FormatFields<'writer> for PrettyFields {

@@ -1,4 +1,5 @@
-//! Metrics of requests: one function per event, named after the event. [`super::exposition`] defines the output.
+//! Metrics of requests: one function per event, named after the event. [`super::exposition`] defines the
+//! output.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -30,7 +31,8 @@ pub fn request_done(key: i16, elapsed: Duration) {
     }
 }
 
-/// The response to a request of the API `key` contained the Kafka error `code`, for the whole request or a part.
+/// The response to a request of the API `key` contained the Kafka error `code`, for the whole request or a
+/// part.
 pub fn request_error(key: i16, code: i16) {
     let code = usize::try_from(i32::from(code) + 1).map_or(0, |code| code.min(ERROR_CODE_END - 1));
     if let Some(counter) = REQUEST_ERRORS.get(api_index(key) * ERROR_CODE_END + code) {
@@ -71,8 +73,8 @@ impl Drop for ScrapeRegistration {
     }
 }
 
-/// Calls `write` at every scrape, to report numbers of other modules: partition counts, log sizes, memory budgets.
-/// `write` runs on a thread that serves no requests, and must hold their locks only briefly.
+/// Calls `write` at every scrape, to report numbers of other modules: partition counts, log sizes, memory
+/// budgets. `write` runs on a thread that serves no requests, and must hold their locks only briefly.
 pub fn on_scrape(write: impl Fn(&mut Scrape<'_>) + Send + Sync + 'static) -> ScrapeRegistration {
     let id = NEXT_SCRAPE_ID.fetch_add(1, Ordering::Relaxed);
     ON_SCRAPE.lock().insert(id, Arc::new(write));

@@ -35,7 +35,8 @@ fn usage_in(stat: &str, status: &str, ticks_per_second: u64) -> Option<Usage> {
         rest.split_ascii_whitespace().next()?.parse().ok()
     };
     let kib = |field: &str| Some(number(field)? * 1024);
-    // The name is in parentheses and may itself contain parentheses. `utime` and `stime` are the fields 14 and 15 of proc(5).
+    // The name is in parentheses and may itself contain parentheses. `utime` and `stime` are the fields 14
+    // and 15 of proc(5).
     let mut ticks = stat.rsplit_once(')')?.1.split_ascii_whitespace().skip(11);
     let mut time =
         || Some(Duration::from_millis(ticks.next()?.parse::<u64>().ok()? * 1000 / ticks_per_second));
@@ -49,7 +50,8 @@ fn usage_in(stat: &str, status: &str, ticks_per_second: u64) -> Option<Usage> {
     })
 }
 
-/// Open files and memory maps of this process, and their limits. `None` if the kernel does not report the value.
+/// Open files and memory maps of this process, and their limits. `None` if the kernel does not report the
+/// value.
 #[derive(Debug, Clone, Copy)]
 pub struct Handles {
     pub files: Option<u64>,
@@ -79,8 +81,8 @@ pub struct PortOwner {
     pub program: String,
 }
 
-/// The process that listens on the TCP `port` of this machine, if visible: the kernel hides processes of other users
-/// and other containers.
+/// The process that listens on the TCP `port` of this machine, if visible: the kernel hides processes of
+/// other users and other containers.
 pub fn listener_of(port: u16) -> Option<PortOwner> {
     let inodes: Vec<String> = ["/proc/net/tcp", "/proc/net/tcp6"]
         .iter()
@@ -133,9 +135,10 @@ mod tests {
 
     #[test]
     fn the_listening_socket_is_found_by_its_port() {
-        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  timeout inode\n   \
-            0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  1000        0 4711 1 0 100 0 0 10 0\n   \
-            1: 0100007F:2384 0100007F:9999 01 00000000:00000000 00:00000000 00000000  1000        0 4712 1 0 20 4 30 10 -1\n";
+        let table = "  sl  local_address rem_address   st tx_queue rx_queue tr tm->when retrnsmt   uid  \
+            timeout inode\n   0: 0100007F:2384 00000000:0000 0A 00000000:00000000 00:00000000 00000000  \
+            1000        0 4711 1 0 100 0 0 10 0\n   1: 0100007F:2384 0100007F:9999 01 00000000:00000000 \
+            00:00000000 00000000  1000        0 4712 1 0 20 4 30 10 -1\n";
         assert_eq!(listening_inodes(table, 9092), [4711]);
         assert!(listening_inodes(table, 9093).is_empty());
     }

@@ -1,6 +1,7 @@
 //! The standard error of a broker. A reader that stalls costs lines of the log, but never stops the broker.
 //!
-//! The queue of `tracing-appender` does not serve here: it is flushed only when it ends, and then prints to stdout, which may be the same pipe.
+//! The queue of `tracing-appender` does not serve here: it is flushed only when it ends, and then prints to
+//! stdout, which may be the same pipe.
 
 use std::backtrace::{Backtrace, BacktraceStatus};
 use std::collections::VecDeque;
@@ -50,7 +51,8 @@ impl Queue {
     }
 }
 
-/// From now on, only a thread of its own waits for the reader. A file has no reader, and stays without a queue, which a kill would lose.
+/// From now on, only a thread of its own waits for the reader. A file has no reader, and stays without a
+/// queue, which a kill would lose.
 pub fn start_writer() -> io::Result<()> {
     if HAS_WRITER.load(Ordering::Acquire) || read::is_stderr_a_file() {
         return Ok(());

@@ -1,4 +1,5 @@
-//! CRC-32C, and text files that begin with a title and a checksum: a damaged or incomplete one is not mistaken for a whole one.
+//! CRC-32C, and text files that begin with a title and a checksum: a damaged or incomplete one is not
+//! mistaken for a whole one.
 //!
 //! Format: a line `<title> <CRC-32C of the rest, 8 hex digits>`, then the contents.
 

@@ -134,8 +134,9 @@ impl TopicId {
         Self(Uuid::from_u128(self.0.as_u128() ^ u128::from_be_bytes(*b"copies kept, old")))
     }
 
-    /// The id of this topic's records that end in the epoch `last`, and that the winner of `election` lacked. Replicas that have such records
-    /// of one partition have the same history, so the longest copy contains the others.
+    /// The id of this topic's records that end in the epoch `last`, and that the winner of `election` lacked.
+    /// Replicas that have such records of one partition have the same history, so the longest copy contains
+    /// the others.
     pub const fn of_set_aside(self, last: LeaderEpoch, election: LeaderEpoch) -> Self {
         let epochs = (last.get().cast_unsigned() as u128) << 32 | election.get().cast_unsigned() as u128;
         // An odd factor keeps different epochs apart, and makes their ids look different.
@@ -143,7 +144,8 @@ impl TopicId {
         Self(Uuid::from_u128(self.0.as_u128().wrapping_add(spread)))
     }
 
-    /// An id of its own for a damaged copy in a log directory: it may be the longest one, and still lack records of the others.
+    /// An id of its own for a damaged copy in a log directory: it may be the longest one, and still lack
+    /// records of the others.
     pub const fn of_copy_in(self, directory: Uuid) -> Self {
         Self(Uuid::from_u128(self.0.as_u128() ^ directory.as_u128()))
     }
@@ -200,7 +202,8 @@ pub fn decode_uuid(text: &str) -> Result<Uuid, InvalidUuid> {
         .ok_or_else(|| InvalidUuid { text: text.to_owned() })
 }
 
-/// Names a restore of the metadata by its generation and its restored revision. A later restore has a larger id. In JSON it is an array.
+/// Names a restore of the metadata by its generation and its restored revision. A later restore has a larger
+/// id. In JSON it is an array.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(from = "(u32, i64)", into = "(u32, i64)")]
 pub struct RestoreId {
@@ -226,7 +229,8 @@ impl From<RestoreId> for (u32, i64) {
     }
 }
 
-/// An id on which all agree who know `content`. Its text does not begin with `-`, which tools would take for an option.
+/// An id on which all agree who know `content`. Its text does not begin with `-`, which tools would take for
+/// an option.
 pub fn derive_uuid(content: &[u8]) -> Uuid {
     let digest = <sha2::Sha256 as sha2::Digest>::digest(content);
     Uuid::from_u128(u128::from_be_bytes(digest.first_chunk().copied().unwrap_or_default()) >> 1)

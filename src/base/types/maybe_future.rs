@@ -1,7 +1,8 @@
 //! A result that is available immediately, or later.
 //!
-//! Not an `async` function: its future does nothing before the first poll, but an append has its place in the log from the call on. And a future
-//! that may wait must be boxed before that poll, which would cost each small append an allocation.
+//! Not an `async` function: its future does nothing before the first poll, but an append has its place in the
+//! log from the call on. And a future that may wait must be boxed before that poll, which would cost each
+//! small append an allocation.
 
 use futures_util::future::{BoxFuture, Either, Ready, ready};
 use tokio::sync::oneshot;
@@ -16,14 +17,15 @@ pub enum MaybeFuture<T> {
 }
 
 impl<T: Send + 'static> MaybeFuture<T> {
-    /// Returns a sender, and the future that receives its value. If the sender is dropped without a value, as at shutdown, the value is
-    /// `lost`.
+    /// Returns a sender, and the future that receives its value. If the sender is dropped without a value, as
+    /// at shutdown, the value is `lost`.
     pub fn promise(lost: impl FnOnce() -> T + Send + 'static) -> (oneshot::Sender<T>, Self) {
         let (sender, receiver) = oneshot::channel();
         (sender, Self::Pending(Box::pin(async move { receiver.await.unwrap_or_else(|_| lost()) })))
     }
 
-    /// Blocks the thread until the result is available. For threads that may block: tools, tests, housekeeping.
+    /// Blocks the thread until the result is available. For threads that may block: tools, tests,
+    /// housekeeping.
     pub fn wait_blocking(self) -> T {
         pollster::block_on(self)
     }

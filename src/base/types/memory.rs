@@ -1,19 +1,22 @@
-//! How the memory limit of the process is divided ([`MemoryPool`]), and a limit for memory that grows while data arrives, shared by all
-//! connections and decompressors ([`MemoryBudget`]).
+//! How the memory limit of the process is divided ([`MemoryPool`]), and a limit for memory that grows while
+//! data arrives, shared by all connections and decompressors ([`MemoryBudget`]).
 //!
-//! The announced size of a frame may be wrong, and the size of decompressed records is unknown, so memory is taken in steps, when it
-//! is needed. Steps alone could deadlock: many holders with partial data fill the budget and none can finish. Therefore a budget has
-//! two parts:
+//! The announced size of a frame may be wrong, and the size of decompressed records is unknown, so memory is
+//! taken in steps, when it is needed. Steps alone could deadlock: many holders with partial data fill the
+//! budget and none can finish. Therefore a budget has two parts:
 //!
 //! - the **open** part: each step takes from it if enough is left, and never waits for it;
-//! - the **assured** part: if the open part is full, a holder waits for all memory that it may still need, in one piece.
+//! - the **assured** part: if the open part is full, a holder waits for all memory that it may still need, in
+//!   one piece.
 //!
 //! This cannot deadlock:
-//! 1. a holder with an assured piece never waits for memory again: it finishes or reaches its deadline, and returns everything;
+//! 1. a holder with an assured piece never waits for memory again: it finishes or reaches its deadline, and
+//!    returns everything;
 //! 2. a waiting holder has no assured piece, so it does not block others from getting theirs;
 //! 3. a piece is never larger than the assured part, and pieces are assigned in the order of the requests.
 //!
-//! So the first holder in the queue gets its piece when earlier pieces are returned, however full the open part is.
+//! So the first holder in the queue gets its piece when earlier pieces are returned, however full the open
+//! part is.
 
 use std::future::{Future, poll_fn};
 use std::pin::Pin;
@@ -36,7 +39,8 @@ pub enum MemoryPool {
     DecodedRequest,
     /// The responses that the fetchers of a follower get from one leader.
     ReplicaFetches,
-    /// The page cache with the next records of one reader. With more, Linux would evict them before they are read.
+    /// The page cache with the next records of one reader. With more, Linux would evict them before they are
+    /// read.
     ReadAhead,
     /// Blocks of records from the bucket, unless `remote.storage.cache.bytes` is set.
     RemoteCache,
@@ -70,7 +74,8 @@ pub struct MemoryBudget {
 }
 
 impl MemoryBudget {
-    /// A budget of `total_bytes`, of which one holder may need up to `largest_bytes`. At least 1/16 of it is open to all.
+    /// A budget of `total_bytes`, of which one holder may need up to `largest_bytes`. At least 1/16 of it is
+    /// open to all.
     pub fn new(total_bytes: usize, largest_bytes: usize) -> Self {
         let most = usize::try_from(u32::MAX).unwrap_or(usize::MAX);
         let assured_bytes = largest_bytes.min(total_bytes - total_bytes / 16).min(most);
@@ -135,8 +140,9 @@ impl HeldMemory {
         Self { budget, open_bytes: 0, assured: None, waiting: None }
     }
 
-    /// Takes `step` more bytes, or registers to be woken when they can be taken. `rest` is all that the holder may still need, `step`
-    /// included: at most [`MemoryBudget::largest_bytes`]. With `may_use_open` false only an assured piece is taken.
+    /// Takes `step` more bytes, or registers to be woken when they can be taken. `rest` is all that the
+    /// holder may still need, `step` included: at most [`MemoryBudget::largest_bytes`]. With `may_use_open`
+    /// false only an assured piece is taken.
     pub fn poll_grow(
         &mut self,
         cx: &mut Context<'_>,

@@ -1,8 +1,8 @@
 //! Basic types: identifiers, offsets, epochs, names, time.
 //!
-//! Every kind of number has its own type, so that the compiler finds mix-ups. Kafka's "-1 means none" becomes `Option` where requests
-//! are decoded. This module depends on no other module and does no I/O; it is the only caller of the system clocks and of random
-//! numbers ([`clock`], [`random`]).
+//! Every kind of number has its own type, so that the compiler finds mix-ups. Kafka's "-1 means none" becomes
+//! `Option` where requests are decoded. This module depends on no other module and does no I/O; it is the
+//! only caller of the system clocks and of random numbers ([`clock`], [`random`]).
 //!
 //! Read first: [`ids`].
 

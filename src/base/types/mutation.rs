@@ -1,13 +1,15 @@
-//! Mutations: each one disables a guard of a rule, and tests must detect it. Shipped binaries contain none of them.
+//! Mutations: each one disables a guard of a rule, and tests must detect it. Shipped binaries contain none of
+//! them.
 //!
-//! A guard calls [`mutated`] to find out whether it is disabled. Without the features `testing` and `seeded-bugs` the result is
-//! `false` at compile time. Tests enable a mutation per thread (`set_mutation()`); a real process with `seeded-bugs` reads its name from
-//! `KETCD_SEEDED_BUG`.
+//! A guard calls [`mutated`] to find out whether it is disabled. Without the features `testing` and
+//! `seeded-bugs` the result is `false` at compile time. Tests enable a mutation per thread
+//! (`set_mutation()`); a real process with `seeded-bugs` reads its name from `KETCD_SEEDED_BUG`.
 //!
-//! Every mutation has its switch in the broker's code, and the simulation in `src/sim` must find each, except those of restores that
-//! only `tests/system/cluster/operators` can find. But the simulation has models in the place of partitions, logs, the session and the watch. A
-//! mutation with a second switch in such a model may be found there alone, so a unit test must also disable the broker's own guard
-//! (`guarded`). `tests/tidy/rules.rs` checks this.
+//! Every mutation has its switch in the broker's code, and the simulation in `src/sim` must find each, except
+//! those of restores that only `tests/system/cluster/operators` can find. But the simulation has models in
+//! the place of partitions, logs, the session and the watch. A mutation with a second switch in such a model
+//! may be found there alone, so a unit test must also disable the broker's own guard (`guarded`).
+//! `tests/tidy/rules.rs` checks this.
 
 /// The mutations, by rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -156,11 +158,13 @@ pub enum Mutation {
     U4KeepsUnchecked,
     /// A stopping broker is added to the ISR again.
     U5TakenBack,
-    /// A log with damaged committed records is truncated before the damage and continues, as after a torn end.
+    /// A log with damaged committed records is truncated before the damage and continues, as after a torn
+    /// end.
     S9CutAndGoOn,
     /// Records that the scrub found damaged are truncated while others still rely on the replica.
     S9CutInService,
-    /// A damaged replica leaves the ISR without a new leader epoch: its old position still counts after its log is truncated.
+    /// A damaged replica leaves the ISR without a new leader epoch: its old position still counts after its
+    /// log is truncated.
     S9SameEpoch,
     /// The last copy of a partition is removed from its record too.
     S9LastCopyLeaves,

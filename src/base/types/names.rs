@@ -6,7 +6,8 @@ use std::sync::Arc;
 
 use serde::{Deserialize, Serialize};
 
-/// The longest topic name, in characters (`org.apache.kafka.common.internals.Topic`): leaves space for `-<partition>` in a file name.
+/// The longest topic name, in characters (`org.apache.kafka.common.internals.Topic`): leaves space for
+/// `-<partition>` in a file name.
 pub const TOPIC_NAME_LENGTH_MAX: usize = 249;
 
 /// A topic name that is legal as Kafka defines it, hence safe in paths and keys. Cheap to clone.
@@ -86,7 +87,8 @@ impl<'de> Deserialize<'de> for TopicName {
     }
 }
 
-/// One partition of a topic, by name. Cheap to clone. Written `topic-partition`, as Kafka names its directories.
+/// One partition of a topic, by name. Cheap to clone. Written `topic-partition`, as Kafka names its
+/// directories.
 #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Debug)]
 pub struct TopicPartition {
     pub topic: TopicName,

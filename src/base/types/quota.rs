@@ -1,4 +1,5 @@
-//! Client quotas: what and whom they limit (`ClientQuotaManager`; KIP-13, KIP-257, KIP-546, KIP-599, KIP-612).
+//! Client quotas: what and whom they limit (`ClientQuotaManager`; KIP-13, KIP-257, KIP-546, KIP-599,
+//! KIP-612).
 
 use std::fmt;
 

@@ -2,8 +2,9 @@
 
 use uuid::Uuid;
 
-/// A new random UUID for a topic, a cluster, a directory or a process. Never the zero id, and never one whose text form starts with
-/// `-`, which tools would parse as an option (as `org.apache.kafka.common.Uuid.randomUuid`).
+/// A new random UUID for a topic, a cluster, a directory or a process. Never the zero id, and never one whose
+/// text form starts with `-`, which tools would parse as an option (as
+/// `org.apache.kafka.common.Uuid.randomUuid`).
 pub fn uuid() -> Uuid {
     loop {
         let uuid = Uuid::new_v4();

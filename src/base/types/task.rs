@@ -1,7 +1,7 @@
 //! Starts tasks on tokio.
 //!
-//! tokio compiles its scheduling code several times for each type of future that it is given. These functions give it boxes, so that it is
-//! compiled once. That costs an allocation for each task.
+//! tokio compiles its scheduling code several times for each type of future that it is given. These functions
+//! give it boxes, so that it is compiled once. That costs an allocation for each task.
 
 use std::any::Any;
 use std::marker::PhantomData;

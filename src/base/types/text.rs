@@ -2,8 +2,8 @@
 
 use std::borrow::Cow;
 
-/// At most the first `chars_max` characters of `text`, with a `…` if some are missing. What a client sends cannot flood the log
-/// (rule X13).
+/// At most the first `chars_max` characters of `text`, with a `…` if some are missing. What a client sends
+/// cannot flood the log (rule X13).
 pub fn shortened(text: &str, chars_max: usize) -> Cow<'_, str> {
     match text.char_indices().nth(chars_max).and_then(|(end, _)| text.get(..end)) {
         Some(start) => Cow::Owned(format!("{start}…")),
@@ -30,7 +30,8 @@ fn escaped(text: &str, escape: impl Fn(char) -> Option<String>) -> Cow<'_, str> 
     Cow::Owned(all)
 }
 
-/// `text` for one line of a terminal or a log, with sequences such as `\n` and `\u{1b}` for the characters that need them (rule X13).
+/// `text` for one line of a terminal or a log, with sequences such as `\n` and `\u{1b}` for the characters
+/// that need them (rule X13).
 pub fn printable(text: &str) -> Cow<'_, str> {
     escaped(text, |letter| Some(letter.escape_debug().to_string()))
 }
@@ -43,7 +44,8 @@ pub fn printable_bytes(bytes: &[u8]) -> String {
     bytes.utf8_chunks().map(chunk).collect()
 }
 
-/// The same JSON, in which strings also have escapes where JSON does not require them: some terminals take U+009B for `ESC [`.
+/// The same JSON, in which strings also have escapes where JSON does not require them: some terminals take
+/// U+009B for `ESC [`.
 pub fn printable_json(json: &str) -> Cow<'_, str> {
     // Characters below the blank are escaped in strings already, and are the layout between them.
     escaped(json, |letter| (letter > ' ').then(|| format!("\\u{:04x}", u32::from(letter))))

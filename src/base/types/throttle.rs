@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-/// The amount that was used beyond what the rate has allowed so far. Times are readings of one monotonic clock.
+/// The amount that was used beyond what the rate has allowed so far. Times are readings of one monotonic
+/// clock.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Throttle {
     amount: f64,
@@ -13,7 +14,8 @@ pub struct Throttle {
 }
 
 impl Throttle {
-    /// Counts `amount` at the time `now`. Returns how long to pause so that `per_second` is used on average. Idle time earns no credit.
+    /// Counts `amount` at the time `now`. Returns how long to pause so that `per_second` is used on average.
+    /// Idle time earns no credit.
     pub fn add(&mut self, amount: f64, per_second: f64, now: Duration) -> Duration {
         *self = Self { amount: self.left(now) + amount, per_second, since: now };
         match self.amount {
@@ -22,8 +24,8 @@ impl Throttle {
         }
     }
 
-    /// As [`Throttle::add`] for Kafka's quotas: what the rate allows within `burst` may be used without a pause. `burst` is also the
-    /// longest pause: what would need a longer one does not count.
+    /// As [`Throttle::add`] for Kafka's quotas: what the rate allows within `burst` may be used without a
+    /// pause. `burst` is also the longest pause: what would need a longer one does not count.
     pub fn add_with_burst(
         &mut self,
         amount: f64,

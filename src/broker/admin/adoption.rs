@@ -14,7 +14,8 @@ use crate::errors::ApiError;
 use crate::strays::extent_of;
 use crate::strays::of_topic;
 
-/// In the configuration of a CreateTopics request: the new topic gets this id and adopts the logs that brokers have of it. Not stored.
+/// In the configuration of a CreateTopics request: the new topic gets this id and adopts the logs that
+/// brokers have of it. Not stored.
 pub const TOPIC_ID_CONFIG: &str = "ketcd.topic.id";
 
 /// The assignment of a topic that adopts logs.
@@ -31,7 +32,8 @@ pub struct Adoption {
 }
 
 impl Admin {
-    /// The assignment of the new topic `name` if it adopts all logs of this id. `unclean`: see [`undelete::UNCLEAN_CONFIG`].
+    /// The assignment of the new topic `name` if it adopts all logs of this id. `unclean`: see
+    /// [`undelete::UNCLEAN_CONFIG`].
     pub(super) async fn adoption(
         &self,
         topic_id: &str,
@@ -70,8 +72,8 @@ impl Admin {
         Ok((id, adopt(&strays, are_partial)?))
     }
 
-    /// Enables tiering for adopted logs whose earlier records are in the bucket, unless `configs` decide that. Otherwise those records would
-    /// seem deleted (rule R4).
+    /// Enables tiering for adopted logs whose earlier records are in the bucket, unless `configs` decide
+    /// that. Otherwise those records would seem deleted (rule R4).
     pub(super) async fn adopt_tier(
         &self,
         id: TopicId,
@@ -83,7 +85,8 @@ impl Admin {
         }
         let unknown = |error| {
             ApiError::invalid(format!(
-                "the bucket may have records of the topic ({error}): try again, or set {ENABLE} to true or false"
+                "the bucket may have records of the topic ({error}): try again, or set {ENABLE} to true \
+                 or false"
             ))
         };
         if self.tiering.has_folder(&image, id).await.map_err(unknown)? {
@@ -93,14 +96,16 @@ impl Admin {
     }
 }
 
-/// The search for logs leaves out a broker without a session. If that one registers again, it would seem to have no log.
+/// The search for logs leaves out a broker without a session. If that one registers again, it would seem to
+/// have no log.
 fn ended_session(before: &ClusterImage, after: &ClusterImage) -> Option<String> {
     let mut entries = before.brokers.values().map(|live| ReplicaEntry { id: live.id, epoch: live.epoch });
     let ended = entries.find(|entry| !after.is_registered(*entry))?;
     Some(format!("the session of broker {} ended during the search for logs: try again", ended.id))
 }
 
-/// Places each partition on the brokers that have a copy of it. If the logs `are_partial`, a partition without a copy begins empty.
+/// Places each partition on the brokers that have a copy of it. If the logs `are_partial`, a partition
+/// without a copy begins empty.
 fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption, ApiError> {
     let mut copies: BTreeMap<i32, BTreeMap<BrokerId, Extent>> = BTreeMap::new();
     for (broker, stray) in strays {
@@ -131,7 +136,8 @@ fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption
     Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0 })
 }
 
-/// Gives each partition without records as many replicas as the others have. A broker may keep no log of such a partition.
+/// Gives each partition without records as many replicas as the others have. A broker may keep no log of such
+/// a partition.
 fn replicate_empty_partitions(copies: &mut BTreeMap<i32, BTreeMap<BrokerId, Extent>>) {
     let most_replicated = copies.values().max_by_key(|copies| copies.len());
     let brokers: Vec<BrokerId> = most_replicated.into_iter().flat_map(BTreeMap::keys).copied().collect();
@@ -149,7 +155,8 @@ fn replicate_empty_partitions(copies: &mut BTreeMap<i32, BTreeMap<BrokerId, Exte
     }
 }
 
-/// Sorts the brokers, the most complete copy first. Brokers with equal copies alternate as leader from partition to partition.
+/// Sorts the brokers, the most complete copy first. Brokers with equal copies alternate as leader from
+/// partition to partition.
 fn by_extent(partition: i32, copies: BTreeMap<BrokerId, Extent>) -> Vec<BrokerId> {
     let mut copies: Vec<(BrokerId, Extent)> = copies.into_iter().collect();
     copies.sort_by_key(|(_, extent)| std::cmp::Reverse(*extent));

@@ -1,7 +1,9 @@
-//! Decides which brokers may get the replicas of new partitions, both for automatic placement and for a manual assignment.
+//! Decides which brokers may get the replicas of new partitions, both for automatic placement and for a
+//! manual assignment.
 //!
-//! Offline brokers may get replicas, as in Apache Kafka. Otherwise a cluster of three could create no topic with three replicas during a
-//! rolling upgrade. Such a replica begins outside the ISR, and its broker copies the log when it returns.
+//! Offline brokers may get replicas, as in Apache Kafka. Otherwise a cluster of three could create no topic
+//! with three replicas during a rolling upgrade. Such a replica begins outside the ISR, and its broker copies
+//! the log when it returns.
 
 use ketcd_base::types::{BrokerId, words};
 use ketcd_controller::placement::{Candidate, Round};
@@ -53,7 +55,8 @@ impl Hosts {
         self.offline.iter().map(|broker| broker.id)
     }
 
-    /// Places the partitions of a new topic, or adds partitions to an `existing` topic. Each first replica is on a running broker.
+    /// Places the partitions of a new topic, or adds partitions to an `existing` topic. Each first replica is
+    /// on a running broker.
     pub(super) fn place(
         &self,
         existing: Option<&TopicImage>,
@@ -90,7 +93,8 @@ fn why_unfit(image: &ClusterImage, id: BrokerId) -> Option<&'static str> {
     }
 }
 
-/// Checks a manual assignment. Each partition needs the same number of distinct brokers, of which at least one runs.
+/// Checks a manual assignment. Each partition needs the same number of distinct brokers, of which at least
+/// one runs.
 pub(super) fn check_assignment(image: &ClusterImage, assignment: &[Vec<BrokerId>]) -> Result<(), ApiError> {
     let invalid = |text: String| Err(invalid_assignment(text));
     let Some(first) = assignment.first() else { return invalid("it has no partitions".to_owned()) };

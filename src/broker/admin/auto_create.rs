@@ -1,5 +1,5 @@
-//! Limits how many topics clients create by requesting their metadata, per request and per second. A client that requests more gets the
-//! rest when it asks again.
+//! Limits how many topics clients create by requesting their metadata, per request and per second. A client
+//! that requests more gets the rest when it asks again.
 
 use std::time::Duration;
 
@@ -18,7 +18,8 @@ const BURST: Duration = Duration::from_secs(25);
 pub struct AutoCreations(Mutex<Throttle>);
 
 impl AutoCreations {
-    /// How many of `wanted` topics one request may create at `now`, a time of [`ketcd_base::types::Clock::elapsed`]. They count as created.
+    /// How many of `wanted` topics one request may create at `now`, a time of
+    /// [`ketcd_base::types::Clock::elapsed`]. They count as created.
     #[allow(clippy::cast_possible_truncation, reason = "at most REQUEST_MAX")]
     pub fn admit(&self, wanted: usize, now: Duration) -> usize {
         let mut created = self.0.lock();

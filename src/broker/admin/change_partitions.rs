@@ -1,4 +1,5 @@
-//! Partition changes that a client requested. They are decided and sent, and decided again if another change was written first.
+//! Partition changes that a client requested. They are decided and sent, and decided again if another change
+//! was written first.
 
 use std::collections::btree_map::{BTreeMap, Entry};
 use std::time::Duration;
@@ -11,15 +12,17 @@ use ketcd_metadata::{MetadataError, PartitionOutcome};
 use super::Admin;
 use crate::errors::ApiError;
 
-/// The most attempts for one partition while its record stays the same. Attempts that lose against a concurrent change do not count.
+/// The most attempts for one partition while its record stays the same. Attempts that lose against a
+/// concurrent change do not count.
 const ATTEMPTS_MAX: u32 = 8;
 /// How long an attempt waits for a newer image before the next one.
 const NEWER_IMAGE: Duration = Duration::from_millis(200);
 
 impl Admin {
-    /// Makes one change for each element of `requests`. `decide` returns the change to write under an image, or `Ok(None)` for none; it is
-    /// called again while the change is rejected. Returns when this broker has applied what was written, or after `timeout`.
-    /// The outcomes are in the order of `requests`: whether something was written.
+    /// Makes one change for each element of `requests`. `decide` returns the change to write under an image,
+    /// or `Ok(None)` for none; it is called again while the change is rejected. Returns when this broker has
+    /// applied what was written, or after `timeout`. The outcomes are in the order of `requests`: whether
+    /// something was written.
     pub(super) async fn change_partitions<A>(
         &self,
         requests: &[A],

@@ -11,7 +11,8 @@ use ketcd_metadata::image::ConfigEntity;
 use super::Admin;
 
 impl Admin {
-    /// Finalizes feature levels for the whole cluster, all of them or none. With `validate_only` nothing changes.
+    /// Finalizes feature levels for the whole cluster, all of them or none. With `validate_only` nothing
+    /// changes.
     pub async fn update_features(
         &self,
         updates: Vec<Update>,
@@ -29,8 +30,8 @@ impl Admin {
         Ok(())
     }
 
-    /// Removes a broker that an operator has given up: deleted topics no longer keep their keys for it. This also works for a broker that is
-    /// already unregistered, while a deleted topic waits for it.
+    /// Removes a broker that an operator has given up: deleted topics no longer keep their keys for it. This
+    /// also works for a broker that is already unregistered, while a deleted topic waits for it.
     pub async fn unregister(&self, id: BrokerId, who: &str) -> Result<(), MetadataError> {
         self.cx.metadata.catch_up().await?;
         let image = self.cx.image();
@@ -55,7 +56,8 @@ impl Admin {
         self.forget_broker(id, who).await
     }
 
-    /// Removes a broker that is not registered from the metadata. Deleted topics keep their keys for it, because it may return.
+    /// Removes a broker that is not registered from the metadata. Deleted topics keep their keys for it,
+    /// because it may return.
     pub async fn forget_broker(&self, id: BrokerId, who: &str) -> Result<(), MetadataError> {
         let revision = self.cx.metadata.forget_broker(id).await?;
         self.cx.audit(who, format!("unregistered broker {id}"), revision);

@@ -23,7 +23,8 @@ impl Collisions {
         Self { folders_ignore_case, locks: std::array::from_fn(|_| Mutex::new(())) }
     }
 
-    /// The topics of a request are created side by side. Those that would share their folders take turns, so that the second finds the first.
+    /// The topics of a request are created side by side. Those that would share their folders take turns, so
+    /// that the second finds the first.
     pub async fn lock(&self, name: &str) -> Option<MutexGuard<'_, ()>> {
         if !self.folders_ignore_case {
             return None;

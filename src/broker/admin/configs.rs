@@ -33,7 +33,8 @@ pub struct ConfigChange {
     pub keys: Vec<Change>,
 }
 
-/// A change that is not valid. For a broker, Kafka returns INVALID_REQUEST in all cases (KAFKA-13609); clients expect it.
+/// A change that is not valid. For a broker, Kafka returns INVALID_REQUEST in all cases (KAFKA-13609);
+/// clients expect it.
 fn invalid(entity: &ConfigEntity, error: AlterError) -> ApiError {
     match entity {
         ConfigEntity::Topic(_) | ConfigEntity::Group(_) => error.into(),
@@ -97,7 +98,8 @@ pub fn entries<'a>(image: &'a ClusterImage, entity: &ConfigEntity) -> &'a BTreeM
 }
 
 impl Admin {
-    /// The current image, refreshed if `change` seems to write nothing: another broker may just have changed or created `entity`.
+    /// The current image, refreshed if `change` seems to write nothing: another broker may just have changed
+    /// or created `entity`.
     async fn image_to_decide_by(&self, entity: &ConfigEntity, change: &ConfigChange) -> Arc<ClusterImage> {
         let image = self.cx.image();
         let current = entries(&image, entity);
@@ -139,7 +141,8 @@ impl Admin {
             && DeadLetterTopic::of(Some(&altered)).is_some()
             && !image.has_dead_letters()
         {
-            let why = "dead-letter topics need share.version 2: when all brokers run this version, run ketcd cluster features share.version=2";
+            let why = "dead-letter topics need share.version 2: when all brokers run this version, run ketcd \
+                 cluster features share.version=2";
             return Err(ApiError::new(ErrorCode::InvalidConfig, why));
         }
         if let ConfigEntity::Topic(name) = &entity {
@@ -149,7 +152,8 @@ impl Admin {
             return Ok(());
         }
         let same = entity.clone();
-        // `ketcd apply` writes a claim for each object. Auditing the claims would push the actual changes out of the audit trail.
+        // `ketcd apply` writes a claim for each object. Auditing the claims would push the actual changes out
+        // of the audit trail.
         let is_claim = matches!(&entity, ConfigEntity::Applied(Applied::Claims { .. }));
         let what = (!is_claim).then(|| change.description(&entity));
         // Runs again if another client changed the entity meanwhile.
@@ -163,8 +167,9 @@ impl Admin {
         Ok(self.cx.wait_until_applied(revision, APPLY_TIMEOUT).await?)
     }
 
-    /// Refuses new `cordoned.log.dirs` that are not in this broker's `log.dirs` (`KafkaConfig.validateCordonedLogDirs`). Those in `before`
-    /// may have been removed from `log.dirs` since. Other brokers cannot check this.
+    /// Refuses new `cordoned.log.dirs` that are not in this broker's `log.dirs`
+    /// (`KafkaConfig.validateCordonedLogDirs`). Those in `before` may have been removed from `log.dirs`
+    /// since. Other brokers cannot check this.
     fn check_cordoned(&self, before: &str, directories: &str) -> Result<(), AlterError> {
         let mut unknown = directories.split(',').map(str::trim).filter(|directory| {
             !directory.is_empty()
@@ -184,7 +189,8 @@ impl Admin {
 fn check_entity(image: &ClusterImage, entity: &ConfigEntity) -> Result<(), ApiError> {
     match entity {
         ConfigEntity::Topic(name) if image.topic(name.as_str()).is_none() => Err(not_found(name)),
-        // A broker that is offline can be marked as leaving: other brokers copy its replicas from the leaders.
+        // A broker that is offline can be marked as leaving: other brokers copy its replicas from the
+        // leaders.
         ConfigEntity::Broker(id) if !image.knows(*id) => {
             Err(ApiError::invalid(format!("broker {id} is not known")))
         }
@@ -192,7 +198,8 @@ fn check_entity(image: &ClusterImage, entity: &ConfigEntity) -> Result<(), ApiEr
     }
 }
 
-/// The entity of a resource name of type BROKER. An empty name means all brokers. `None` if the name is not a broker id.
+/// The entity of a resource name of type BROKER. An empty name means all brokers. `None` if the name is not a
+/// broker id.
 pub fn broker_entity(name: &str) -> Option<ConfigEntity> {
     if name.is_empty() {
         return Some(ConfigEntity::ClusterDefault);

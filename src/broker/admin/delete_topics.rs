@@ -27,8 +27,8 @@ pub struct Deletions {
 }
 
 impl Admin {
-    /// Marks topics for deletion and waits until this broker has removed their logs. If a topic is not in etcd, or was deleted and can be
-    /// undeleted, deletes the logs of it that brokers still have.
+    /// Marks topics for deletion and waits until this broker has removed their logs. If a topic is not in
+    /// etcd, or was deleted and can be undeleted, deletes the logs of it that brokers still have.
     pub async fn delete_topics(
         &self,
         ids: BTreeSet<TopicId>,

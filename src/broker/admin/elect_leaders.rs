@@ -29,7 +29,8 @@ use crate::errors::ApiError;
 pub enum ElectionKind {
     /// Elect the preferred replica, if it is in sync and has no damage of its own.
     Preferred,
-    /// Elect the live replica with the most complete log for a partition without a leader: records may be lost.
+    /// Elect the live replica with the most complete log for a partition without a leader: records may be
+    /// lost.
     Unclean,
 }
 
@@ -164,7 +165,8 @@ impl Admin {
     }
 }
 
-/// Whether the partition already has the leader that an election of this kind would choose. A response about all partitions leaves it out.
+/// Whether the partition already has the leader that an election of this kind would choose. A response about
+/// all partitions leaves it out.
 pub fn is_not_needed(image: &ClusterImage, kind: ElectionKind, state: &PartitionImage) -> bool {
     let leader = election::leader_now(image, state);
     let preferred = leader == state.replicas.first().copied();

@@ -23,7 +23,8 @@ pub fn is_leaving(image: &ClusterImage, id: BrokerId) -> bool {
     marks.and_then(|entries| entries.get(LEAVING)).is_some_and(is_true)
 }
 
-/// Whether a broker has left the cluster: it is marked, is not registered, and has neither replicas nor logs that a deleted topic needs.
+/// Whether a broker has left the cluster: it is marked, is not registered, and has neither replicas nor logs
+/// that a deleted topic needs.
 pub fn has_left(image: &ClusterImage, id: BrokerId) -> bool {
     !image.brokers.contains_key(&id)
         && is_leaving(image, id)
@@ -44,8 +45,8 @@ pub fn check_leaving(image: &ClusterImage, id: BrokerId) -> Result<(), ApiError>
 
     let needs = if names.len() == 1 { "needs" } else { "need" };
     let message = format!(
-        "broker {id} cannot leave: {} {needs} {}, such as {topic}, and only {} would stay: start another broker first, or give those \
-         topics fewer replicas while this one drains (ketcd cluster drain {id})",
+        "broker {id} cannot leave: {} {needs} {}, such as {topic}, and only {} would stay: start another \
+         broker first, or give those topics fewer replicas while this one drains (ketcd cluster drain {id})",
         words::count(names.len(), "topic"),
         words::count(*replicas, "broker"),
         words::count(others, "other"),

@@ -76,7 +76,8 @@ impl Admin {
         let now = state.replicas.iter().filter(|id| !state.adding.contains(id)).count();
         if !allow_factor_change && target.len() != now {
             let message = format!(
-                "the replication factor is {now}, that of the assignment is {}, and the request does not allow a change of it",
+                "the replication factor is {now}, that of the assignment is {}, and the request does not \
+                 allow a change of it",
                 target.len()
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
@@ -114,8 +115,8 @@ fn describe(request: &Reassign) -> String {
 }
 
 /// Checks that the target consists of registered brokers without duplicates
-/// (`ReplicationControlManager.validateManualPartitionAssignment`). A broker that is offline is allowed, as in Kafka: the reassignment
-/// waits for it.
+/// (`ReplicationControlManager.validateManualPartitionAssignment`). A broker that is offline is allowed, as
+/// in Kafka: the reassignment waits for it.
 fn check_target(image: &ClusterImage, state: &PartitionImage, target: &[BrokerId]) -> Result<(), ApiError> {
     let invalid = |why: String| Err(invalid_assignment(why));
     if target.is_empty() {

@@ -1,4 +1,5 @@
-//! Refusals of everyday mistakes in Kafka's exact words, because programs search for them. `tests/system/clients/everyday_errors.rs` compares them.
+//! Refusals of everyday mistakes in Kafka's exact words, because programs search for them.
+//! `tests/system/clients/everyday_errors.rs` compares them.
 
 use std::collections::BTreeSet;
 

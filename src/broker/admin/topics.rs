@@ -1,5 +1,5 @@
-//! Creates and extends topics: checks names, placement and configuration, makes one change in etcd, and waits until this broker
-//! has applied it.
+//! Creates and extends topics: checks names, placement and configuration, makes one change in etcd, and waits
+//! until this broker has applied it.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -61,7 +61,8 @@ impl TopicSpec {
 const STRAYS_WITHIN: Duration = Duration::from_secs(2);
 
 impl Admin {
-    /// Only its logs show that a topic has vanished if no broker has seen that, and the history of etcd is compacted.
+    /// Only its logs show that a topic has vanished if no broker has seen that, and the history of etcd is
+    /// compacted.
     async fn has_strays_of(&self, name: &TopicName) -> bool {
         if is_internal(name.as_str()) {
             return false;
@@ -73,7 +74,8 @@ impl Admin {
         strays.iter().filter_map(|stray| stray.partition.as_ref()).any(|partition| partition.topic == *name)
     }
 
-    /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and the topic has the zero id.
+    /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and
+    /// the topic has the zero id.
     pub async fn create_topic(
         &self,
         mut spec: TopicSpec,
@@ -93,7 +95,8 @@ impl Admin {
             && (held::keeps_name_free(&image, name.as_str()) || self.has_strays_of(&name).await)
         {
             let message = format!(
-                "topic {name} has vanished in a restore: adopt or delete its logs (ketcd topic strays), or run ketcd topic create"
+                "topic {name} has vanished in a restore: adopt or delete its logs (ketcd topic strays), or \
+                 run ketcd topic create"
             );
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
@@ -101,7 +104,8 @@ impl Admin {
         let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
             Some(_) if spec.places_partitions() => {
                 return Err(ApiError::invalid(format!(
-                    "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, replicas and assignment"
+                    "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, \
+                     replicas and assignment"
                 )));
             }
             Some(id) => {
@@ -149,7 +153,8 @@ impl Admin {
         audit(&self.cx.metadata, who, what, revision);
     }
 
-    /// An image that contains this broker. After an outage of etcd the broker registers again, and is missing for a moment.
+    /// An image that contains this broker. After an outage of etcd the broker registers again, and is missing
+    /// for a moment.
     async fn image_to_place_by(&self) -> Arc<ClusterImage> {
         let mut images = self.cx.metadata.images();
         let mut registrations = self.cx.metadata.registrations();
@@ -169,7 +174,8 @@ impl Admin {
         self.cx.image()
     }
 
-    /// The replicas that `place` chooses. A failure is retried with a current image, because `image` may lack brokers that just registered.
+    /// The replicas that `place` chooses. A failure is retried with a current image, because `image` may lack
+    /// brokers that just registered.
     async fn placed<T>(
         &self,
         image: &ClusterImage,
@@ -198,7 +204,8 @@ impl Admin {
             return Ok(());
         };
         let message = format!(
-            "broker {broker} would hold {partitions} partitions, more than max.broker.partitions={most} allows"
+            "broker {broker} would hold {partitions} partitions, more than \
+             max.broker.partitions={most} allows"
         );
         Err(ApiError::new(ErrorCode::PolicyViolation, message))
     }
@@ -221,7 +228,8 @@ impl Admin {
         Hosts::of(image).place(None, partitions, factor, start)
     }
 
-    /// Extends a topic to `count` partitions. `added` contains the replicas of the new ones; without it this broker places them.
+    /// Extends a topic to `count` partitions. `added` contains the replicas of the new ones; without it this
+    /// broker places them.
     pub async fn create_partitions(
         &self,
         name: &str,
@@ -264,7 +272,8 @@ impl Admin {
         let name = topic.name.as_str();
         if is_internal(name) {
             return Err(invalid_partitions(format!(
-                "the number of partitions of {name} cannot change: it decides which broker coordinates a group or transaction"
+                "the number of partitions of {name} cannot change: it decides which broker coordinates a \
+                 group or transaction"
             )));
         }
         let now = i32::try_from(topic.partitions.len()).unwrap_or(i32::MAX);
@@ -279,7 +288,8 @@ impl Admin {
         check_count(count)?;
         if self.restore.is_being_restored(image, topic).await {
             let message = format!(
-                "the logs of topic {name} are being compared after a restore of etcd: see ketcd cluster health"
+                "the logs of topic {name} are being compared after a restore of etcd: see ketcd \
+                 cluster health"
             );
             return Err(ApiError::new(ErrorCode::ReassignmentInProgress, message));
         }

@@ -1,7 +1,8 @@
 //! Deleted topics that can be undeleted (`delete.undo.ms`).
 //!
-//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`UndeleteInfo`]). An undelete adopts these logs
-//! ([`crate::strays`]). When the time expires or a disk fills up, [`UndeleteInfo`] is removed, and the deletion proceeds.
+//! Brokers keep the logs of such a topic as strays, and its value in etcd keeps the rest ([`UndeleteInfo`]).
+//! An undelete adopts these logs ([`crate::strays`]). When the time expires or a disk fills up,
+//! [`UndeleteInfo`] is removed, and the deletion proceeds.
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -25,11 +26,13 @@ use crate::context::image_updates::ImageUpdates;
 use crate::errors::ApiError;
 use crate::strays::extent_of;
 
-/// A CreateTopics request that undeletes a topic may have this key in its configuration. The topic then comes back without the logs of offline
-/// brokers, even if these logs may have the only copy of some records. The key is not stored.
+/// A CreateTopics request that undeletes a topic may have this key in its configuration. The topic then comes
+/// back without the logs of offline brokers, even if these logs may have the only copy of some records. The
+/// key is not stored.
 pub const UNCLEAN_CONFIG: &str = "ketcd.undelete.unclean";
 
-/// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one topic may free enough space.
+/// Interval between checks for expiry and disk space. It lets the removal of files begin first, because one
+/// topic may free enough space.
 const PAUSE: Duration = Duration::from_secs(2);
 /// How long a request waits for brokers that are still renaming logs.
 const KEPT_WITHIN: Duration = Duration::from_secs(5);
@@ -141,7 +144,8 @@ impl Admin {
         deleted
     }
 
-    /// Waits for an image in which all running brokers of a deleted topic have kept its logs. `unclean`: see [`UNCLEAN_CONFIG`].
+    /// Waits for an image in which all running brokers of a deleted topic have kept its logs. `unclean`: see
+    /// [`UNCLEAN_CONFIG`].
     pub(crate) async fn when_kept_by_all(
         &self,
         id: TopicId,
@@ -172,7 +176,8 @@ fn undeletable(image: &ClusterImage, id: TopicId) -> Result<(&TopicValue, &Undel
     value.zip(image.undo(id)).ok_or_else(too_late)
 }
 
-/// Fails if the most complete log of a partition may not be found. An offline broker does not matter if a running one was in sync.
+/// Fails if the most complete log of a partition may not be found. An offline broker does not matter if a
+/// running one was in sync.
 fn check_holders(image: &ClusterImage, topic: &TopicValue, unclean: bool) -> Result<(), ApiError> {
     let holders: BTreeSet<_> =
         topic.assignment.iter().flatten().copied().filter(|id| image.knows(*id)).collect();
@@ -181,11 +186,13 @@ fn check_holders(image: &ClusterImage, topic: &TopicValue, unclean: bool) -> Res
             if unclean || !kept_logs::is_needed_for(image, topic, broker) {
                 continue;
             }
-            "is offline, and the others may lack some of their records: start it, or give those records up with ketcd topic undelete --unclean"
+            "is offline, and the others may lack some of their records: start it, or give those records up \
+             with ketcd topic undelete --unclean"
         } else if !topic.remaining.contains(&broker) {
             "has deleted them: it ran an earlier version"
         } else if !has_kept(topic, broker) {
-            "has not set them aside yet: try again, or stop that broker first if one of its disks is full or has failed"
+            "has not set them aside yet: try again, or stop that broker first if one of its disks is full or \
+             has failed"
         } else {
             continue;
         };
@@ -194,7 +201,8 @@ fn check_holders(image: &ClusterImage, topic: &TopicValue, unclean: bool) -> Res
     Ok(())
 }
 
-/// The last replicas of a deleted topic, the most complete one first and offline ones last. One that never had a record has no log.
+/// The last replicas of a deleted topic, the most complete one first and offline ones last. One that never
+/// had a record has no log.
 pub(crate) fn adoption(
     image: &ClusterImage,
     id: TopicId,
@@ -217,11 +225,13 @@ pub(crate) fn adoption(
             continue;
         }
 
-        // The partition begins empty on another broker, so that the records of the other partitions can come back.
+        // The partition begins empty on another broker, so that the records of the other partitions can come
+        // back.
         let substitute = if unclean { substitutes.next() } else { None };
         let Some(substitute) = substitute else {
             return Err(ApiError::invalid(format!(
-                "no broker that had partition {partition} is running: start one, or let the partition begin empty with ketcd topic undelete --unclean"
+                "no broker that had partition {partition} is running: start one, or let the partition begin \
+                 empty with ketcd topic undelete --unclean"
             )));
         };
         replicas.pop();

@@ -19,8 +19,8 @@ fn listed(entries: &BTreeSet<AclEntry>) -> String {
 fn refusal(resource: &ResourcePattern, error: MetadataError) -> ApiError {
     let MetadataError::TooLarge { size, limit, .. } = error else { return error.into() };
     let message = format!(
-        "too many ACLs on {resource}: they would need {size} bytes, and the limit for one resource is {limit} \
-         (about 9,800 ACLs); delete some, or put further ones on a prefixed pattern"
+        "too many ACLs on {resource}: they would need {size} bytes, and the limit for one resource is \
+         {limit} (about 9,800 ACLs); delete some, or put further ones on a prefixed pattern"
     );
     ApiError::new(ErrorCode::PolicyViolation, message)
 }
@@ -65,7 +65,8 @@ impl Auth {
         Ok(())
     }
 
-    /// Deletes the ACLs that `filter` selects, and returns them. If another client changes them meanwhile, its changes stay.
+    /// Deletes the ACLs that `filter` selects, and returns them. If another client changes them meanwhile,
+    /// its changes stay.
     pub async fn delete_acls(&self, filter: &AclFilter, who: &str) -> Result<Vec<Acl>, MetadataError> {
         // The image may lack ACLs that another broker has just created.
         self.cx.metadata.catch_up().await?;

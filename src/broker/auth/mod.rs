@@ -37,7 +37,8 @@ impl Auth {
         Self { cx, quotas: Quotas::default(), connection_limits, denials: LineLimit::default() }
     }
 
-    /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later one of the same name.
+    /// Forgets the owner of a deleted user or ACL. It has no id, so `ketcd apply --prune` would claim a later
+    /// one of the same name.
     async fn forget_owner(&self, subject: &str) {
         let entity = ConfigEntity::Applied(Applied::claims_on(subject));
         let has_claims = self.cx.image().config(&entity).is_some();

@@ -14,7 +14,8 @@ use ketcd_security::sasl::scram::{Hash, ITERATIONS, Verifier};
 use super::Auth;
 use crate::errors::ApiError;
 
-/// The entry that names the credential which PLAIN checks: the last one that was set. Otherwise an old password would stay valid.
+/// The entry that names the credential which PLAIN checks: the last one that was set. Otherwise an old
+/// password would stay valid.
 const PLAIN_ENTRY: &str = "PLAIN";
 
 /// A change of one user.

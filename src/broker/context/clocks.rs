@@ -1,4 +1,5 @@
-//! Compares this broker's wall clock with those that the others report in the probes of their links (rule S15).
+//! Compares this broker's wall clock with those that the others report in the probes of their links
+//! (rule S15).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,11 +18,12 @@ use super::BrokerContext;
 const PACE: Duration = Duration::from_secs(5);
 /// The time in a slower response is too uncertain.
 const ROUND_TRIP_MAX: Duration = Duration::from_secs(3);
-/// A clock that was not read for this long causes no warning: a virtual machine that was suspended has only such readings.
+/// A clock that was not read for this long causes no warning: a virtual machine that was suspended has only
+/// such readings.
 const RECENT: Duration = Duration::from_secs(15);
 
-/// The clocks of the other brokers. Each counts while its broker is registered, and at least for [`JUMP_COUNTS_AFTER`]. So neither a broken link
-/// nor a restart changes the median.
+/// The clocks of the other brokers. Each counts while its broker is registered, and at least for
+/// [`JUMP_COUNTS_AFTER`]. So neither a broken link nor a restart changes the median.
 #[derive(Default)]
 pub(super) struct OtherClocks(Mutex<BTreeMap<BrokerId, Reading>>);
 
@@ -44,7 +46,8 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
         if was_certain && !is_certain {
             info!(
                 jump_counts_after_s = JUMP_COUNTS_AFTER.as_secs(),
-                "the time has jumped, or no second clock confirms it: records and offsets expire by the earlier time"
+                "the time has jumped, or no second clock confirms it: records and offsets expire by the \
+                 earlier time"
             );
         }
         was_certain = is_certain;

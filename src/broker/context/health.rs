@@ -1,4 +1,5 @@
-//! The problems that the tasks of a broker have found. [`crate::reports`] adds those that it finds on request.
+//! The problems that the tasks of a broker have found. [`crate::reports`] adds those that it finds on
+//! request.
 
 use std::time::Duration;
 

@@ -22,7 +22,8 @@ impl ImageUpdates {
         Self { images, stop }
     }
 
-    /// The newest image: immediately if it is new, or else after `pause` (`None`: not before the next one). `None` if the task must stop.
+    /// The newest image: immediately if it is new, or else after `pause` (`None`: not before the next one).
+    /// `None` if the task must stop.
     pub async fn next(&mut self, pause: Option<Duration>) -> Option<Arc<ClusterImage>> {
         let paused = async {
             match pause {

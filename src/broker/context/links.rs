@@ -1,5 +1,5 @@
-//! The state of this broker's links to the others. [`crate::links`] and the fetchers write it, and whoever waits for another broker
-//! asks for a probe.
+//! The state of this broker's links to the others. [`crate::links`] and the fetchers write it, and whoever
+//! waits for another broker asks for a probe.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -26,7 +26,8 @@ const ETCD_FOUND_WITHIN: Duration = Duration::from_secs(8);
 pub struct Links {
     /// `broker.link.timeout.ms`.
     timeout: Duration,
-    /// How long a broker may leave a request without any response although its host responds: `etcd.session.ttl`.
+    /// How long a broker may leave a request without any response although its host responds:
+    /// `etcd.session.ttl`.
     pub response_limit: Duration,
     clock: Clock,
     table: watch::Sender<Arc<LinkTable>>,
@@ -109,7 +110,8 @@ impl Links {
         self.peers.lock().get(&id).map(|peer| peer.cause.clone()).unwrap_or_default()
     }
 
-    /// Adds the link to a process. A new process does not inherit the failures of the last one. Returns the signal for its probes.
+    /// Adds the link to a process. A new process does not inherit the failures of the last one. Returns the
+    /// signal for its probes.
     pub fn add(&self, id: BrokerId, incarnation: Uuid) -> Arc<Notify> {
         let mut peers = self.peers.lock();
         let peer = peers.entry(id).or_default();

@@ -99,7 +99,8 @@ impl BrokerContext {
         self.metadata.image()
     }
 
-    /// The image from which clients learn the leaders. Without etcd it has those that other brokers name (rule L16).
+    /// The image from which clients learn the leaders. Without etcd it has those that other brokers name
+    /// (rule L16).
     pub fn image_for_clients(&self) -> Arc<ClusterImage> {
         self.corrected.load().as_ref().map_or_else(|| self.image(), |corrected| Arc::clone(&corrected.image))
     }
@@ -167,8 +168,8 @@ impl BrokerContext {
     /// Returns the settings that elections of a topic use under `image`.
     pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
         let config = self.topic_config(image, &topic.name);
-        // With a lost record of this topic, a transaction would never end, also in topics that forbid unclean elections. Earlier versions
-        // created it without the setting.
+        // With a lost record of this topic, a transaction would never end, also in topics that forbid unclean
+        // elections. Earlier versions created it without the setting.
         let own = || image.config(&ConfigEntity::Topic(topic.name.clone()));
         let may_be_unclean = topic.name.as_str() != STATE_TOPIC
             || own().is_some_and(|own| own.contains_key("unclean.leader.election.enable"));
@@ -195,7 +196,8 @@ impl BrokerContext {
 
     /// The replica of a partition on this broker.
     ///
-    /// Errors: NOT_LEADER_OR_FOLLOWER if only other brokers have replicas, UNKNOWN_TOPIC_OR_PARTITION if the partition does not exist.
+    /// Errors: NOT_LEADER_OR_FOLLOWER if only other brokers have replicas, UNKNOWN_TOPIC_OR_PARTITION if the
+    /// partition does not exist.
     pub fn replica(&self, topic: &str, index: i32) -> Result<Arc<Partition>, ApiError> {
         self.partitions.partition(topic, index).ok_or_else(|| match self.not_leader_error(topic, index) {
             Some(error) => error.into(),
@@ -203,8 +205,8 @@ impl BrokerContext {
         })
     }
 
-    /// The `NotLeader` error for a partition without a replica on this broker, with its current leader. `None` if the partition does not
-    /// exist.
+    /// The `NotLeader` error for a partition without a replica on this broker, with its current leader.
+    /// `None` if the partition does not exist.
     pub fn not_leader_error_by_id(&self, topic: TopicId, index: i32) -> Option<PartitionError> {
         let image = self.image_for_clients();
         let topic = image.topic_by_id(topic)?;
@@ -222,7 +224,8 @@ impl BrokerContext {
         self.not_leader_error_by_id(id, index)
     }
 
-    /// Waits until this broker has applied the image of `revision`: its partitions are open and have their roles.
+    /// Waits until this broker has applied the image of `revision`: its partitions are open and have their
+    /// roles.
     pub async fn wait_until_applied(&self, revision: i64, timeout: Duration) -> Result<(), MetadataError> {
         let mut applied = self.applied.subscribe();
         let reached = applied.wait_for(|at| *at >= revision);
@@ -243,7 +246,8 @@ impl BrokerContext {
     }
 }
 
-/// The configuration shared by topics without settings of their own, and the dynamic broker values that it was computed from.
+/// The configuration shared by topics without settings of their own, and the dynamic broker values that it
+/// was computed from.
 type SharedTopicConfig = ([Option<Arc<BTreeMap<String, String>>>; 2], Arc<TopicConfig>);
 
 /// The dynamic values that `image` has for the broker `me`.

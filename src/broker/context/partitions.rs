@@ -1,4 +1,5 @@
-//! The partitions that this broker holds, looked up by topic name or topic id on every request without a lock.
+//! The partitions that this broker holds, looked up by topic name or topic id on every request without a
+//! lock.
 
 use std::sync::Arc;
 
@@ -108,7 +109,8 @@ impl Partitions {
         self.0.load().by_id.values().flat_map(|topic| topic.partitions().cloned()).collect()
     }
 
-    /// Applies a set of changes atomically: topics to insert, and ids to remove. Only reconciliation calls it.
+    /// Applies a set of changes atomically: topics to insert, and ids to remove. Only reconciliation calls
+    /// it.
     pub(crate) fn change(&self, put: Vec<Arc<Topic>>, removed: &[TopicId]) {
         if put.is_empty() && removed.is_empty() {
             return;

@@ -18,14 +18,16 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Pause after etcd has not taken the change of the registration.
 const RETRY: Duration = Duration::from_secs(1);
 
-/// The logs that were not recovered when they were opened. A log leaves when its recovery has ended, with any result.
+/// The logs that were not recovered when they were opened. A log leaves when its recovery has ended, with any
+/// result.
 #[derive(Default)]
 pub struct RecoveringLogs {
     logs: Mutex<BTreeMap<PartitionId, Weak<Log>>>,
 }
 
 impl RecoveringLogs {
-    /// Adds the logs of `topic` that need a recovery. It starts those that no role has started, as when a leader waits for the bucket first.
+    /// Adds the logs of `topic` that need a recovery. It starts those that no role has started, as when a
+    /// leader waits for the bucket first.
     pub(crate) fn add(&self, topic: &Topic) {
         for partition in topic.partitions() {
             if partition.offline_state().is_none() && !partition.log().is_ready() {

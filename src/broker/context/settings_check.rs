@@ -35,14 +35,15 @@ fn refused_by_other() -> Problem {
     Message {
         fact: "another broker refuses this etcd, which lacks changes that it has seen",
         consequence: "retention and compaction wait",
-        repair: "`ketcd meta restore DIR --replace` with the directories of all brokers brings the newer metadata back. `ketcd meta restore \
-                 --accept` goes on without it",
+        repair: "`ketcd meta restore DIR --replace` with the directories of all brokers brings the newer \
+            metadata back. `ketcd meta restore --accept` goes on without it",
     }
     .of(ProblemKind::EtcdRefusedByOther, 1)
 }
 
 impl BrokerContext {
-    /// Waits until the image and the logs have all settings that etcd has now. Returns false if that fails, or if etcd has lost settings.
+    /// Waits until the image and the logs have all settings that etcd has now. Returns false if that fails,
+    /// or if etcd has lost settings.
     pub(crate) async fn has_current_settings(&self) -> bool {
         if self.metadata.refuses_etcd() {
             return false;
@@ -66,7 +67,8 @@ impl BrokerContext {
         Ok(!is_refused)
     }
 
-    /// Whether all other brokers say that they lack etcd too, and know no later change. Then no setting can have changed.
+    /// Whether all other brokers say that they lack etcd too, and know no later change. Then no setting can
+    /// have changed.
     fn is_outage_for_all(&self) -> bool {
         let image = self.image();
         image.broker_meta.keys().chain(image.brokers.keys()).filter(|id| **id != self.id()).all(|id| {

@@ -1,4 +1,5 @@
-//! Finds the partitions whose replicas should be in other racks, on other nodes or on other brokers, without visiting all of them each time.
+//! Finds the partitions whose replicas should be in other racks, on other nodes or on other brokers, without
+//! visiting all of them each time.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -12,7 +13,8 @@ use crate::admin::leaving::is_leaving;
 
 type Condition = fn(&Locations, &PartitionImage) -> bool;
 
-/// The partitions for which a condition holds, updated from image to image. All topics are visited only when the brokers change.
+/// The partitions for which a condition holds, updated from image to image. All topics are visited only when
+/// the brokers change.
 pub(crate) struct Selection {
     condition: Condition,
     locations: Arc<Locations>,

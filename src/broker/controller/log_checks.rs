@@ -1,4 +1,5 @@
-//! Completes the reassignments that leave fewer copies, after their replicas have checked their logs. [`LogCheck`] decides.
+//! Completes the reassignments that leave fewer copies, after their replicas have checked their logs.
+//! [`LogCheck`] decides.
 //!
 //! This runs beside the controller's other work, because a replica may read for hours, or respond slowly.
 
@@ -27,7 +28,8 @@ use crate::replicas::Replicas;
 const PACE: Duration = Duration::from_millis(200);
 /// The most logs that one broker reads at a time for these checks.
 const LOGS_PER_BROKER: usize = 16;
-/// The sender of the questions. With the controller's own id, the replicas would take them for its request to cut its log.
+/// The sender of the questions. With the controller's own id, the replicas would take them for its request to
+/// cut its log.
 const NO_REPLICA: BrokerId = BrokerId(-1);
 
 /// Runs the checks while this broker is the controller, until `stop`.
@@ -90,7 +92,8 @@ impl Checks {
 
     async fn ask_replicas(&mut self) {
         let mut asked = Vec::new();
-        // Quick questions have a limit of their own, so that checks which wait for a repair do not hold the others back.
+        // Quick questions have a limit of their own, so that checks which wait for a repair do not hold the
+        // others back.
         let mut counts: BTreeMap<(BrokerId, bool), usize> = BTreeMap::new();
         for (partition, check) in &self.under_way {
             for question in check.questions() {
@@ -115,7 +118,8 @@ impl Checks {
         }
     }
 
-    /// Completes the reassignments whose checks have passed. The next round repeats a change that was not written.
+    /// Completes the reassignments whose checks have passed. The next round repeats a change that was not
+    /// written.
     async fn complete(&self, image: &ClusterImage, sender: Precondition) {
         let cx: &BrokerContext = &self.peers.cx;
         let mut tasks = Vec::new();

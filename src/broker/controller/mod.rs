@@ -1,8 +1,8 @@
 //! Runs the controller: carries out the changes that [`plan`] finds due while this broker is the controller.
 //!
-//! Every change is conditional on this broker's candidacy, so that a controller that was replaced cannot write. A change that was rejected,
-//! or whose outcome is unknown, is never repeated: the next image decides again, and the compare of the record's revision makes the old
-//! change harmless if it arrives late.
+//! Every change is conditional on this broker's candidacy, so that a controller that was replaced cannot
+//! write. A change that was rejected, or whose outcome is unknown, is never repeated: the next image decides
+//! again, and the compare of the record's revision makes the old change harmless if it arrives late.
 
 pub mod balance;
 pub(super) mod locations;
@@ -56,8 +56,8 @@ async fn follow_plans(peers: &Peers, stop: CancellationToken) {
     }
 }
 
-/// Carries out the changes that are due in `image`. Returns when to check again even if no new image arrives. `balance_at`: when to check
-/// the balance of the leaders next; `None` if this broker was not the controller.
+/// Carries out the changes that are due in `image`. Returns when to check again even if no new image arrives.
+/// `balance_at`: when to check the balance of the leaders next; `None` if this broker was not the controller.
 async fn round(
     peers: &Peers,
     image: &Arc<ClusterImage>,
@@ -110,8 +110,8 @@ async fn without_damaged_preferred(peers: &Peers, image: &ClusterImage, mut task
     tasks
 }
 
-/// The compare that proves that this broker is the controller. If it may not act as one, the error says when to check again even if no
-/// new image arrives.
+/// The compare that proves that this broker is the controller. If it may not act as one, the error says when
+/// to check again even if no new image arrives.
 fn precondition(cx: &BrokerContext, image: &ClusterImage) -> Result<Precondition, Option<Duration>> {
     // A broker that is fenced or cannot reach etcd stops acting immediately.
     let precondition = cx.is_acting_controller().then(|| plan::precondition(image, cx.replica_entry()));
@@ -154,9 +154,11 @@ fn change_of(
     let at = image.at(task.topic, task.partition);
     match task.kind {
         TaskKind::CompleteReassignment => reassignment::complete(at, min, precondition)
-            .inspect_err(
-                |wait| debug!(topic = %task.topic, partition = task.partition, %wait, "reassignment is not complete"),
-            )
+            .inspect_err(|wait| {
+                debug!(
+                    topic = %task.topic, partition = task.partition, %wait, "reassignment is not complete"
+                )
+            })
             .ok()?,
         TaskKind::PreferLeader => reassignment::prefer(at, min, precondition),
         TaskKind::TidyElr => reassignment::tidy_elr(at, min, precondition),
@@ -182,7 +184,10 @@ async fn carry_out(cx: &BrokerContext, tasks: &[Task], changes: Vec<PartitionCha
             }
             PartitionOutcome::Rejected => {}
             PartitionOutcome::Unknown { why } => {
-                warn!(topic = %task.topic, partition = task.partition, why, "outcome of a partition change is unknown");
+                warn!(
+                    topic = %task.topic, partition = task.partition, why,
+                    "outcome of a partition change is unknown"
+                );
             }
             PartitionOutcome::NotSent(cause) => {
                 debug!(topic = %task.topic, partition = task.partition, %cause, "a change was not sent");

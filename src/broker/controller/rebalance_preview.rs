@@ -1,4 +1,5 @@
-//! What a rebalance or the drain of a broker would move, for `ketcd cluster rebalance` and `drain --replicas`.
+//! What a rebalance or the drain of a broker would move, for `ketcd cluster rebalance` and
+//! `drain --replicas`.
 
 use std::collections::BTreeSet;
 
@@ -19,10 +20,12 @@ use crate::peers::Peers;
 const LISTS_BYTES_MAX: usize = 30_000;
 /// Most partitions that are named as left out.
 const LEFT_OUT_MAX: usize = 50;
-/// Most rounds that are planned ahead. Each but the first uses space that the last has freed, or further log directories.
+/// Most rounds that are planned ahead. Each but the first uses space that the last has freed, or further log
+/// directories.
 const ROUNDS_MAX: usize = 100;
 
-/// What would move now if the broker `drained` left; without one, in a rebalance. Asks all brokers for their disks.
+/// What would move now if the broker `drained` left; without one, in a rebalance. Asks all brokers for their
+/// disks.
 pub async fn of(peers: &Peers, drained: Option<BrokerId>) -> Option<RebalancePreview> {
     let image = peers.cx.image();
     let keys = peers.cx.config.balancing(&peers.cx.dynamic(&image));

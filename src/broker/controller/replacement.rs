@@ -1,5 +1,6 @@
 //! Finds the brokers that are permanently gone. [`super::balance`] moves their replicas like those
-//! of a broker that leaves. The absences are not stored: a broker that comes back keeps what it still has, and gets the rest back.
+//! of a broker that leaves. The absences are not stored: a broker that comes back keeps what it still has,
+//! and gets the rest back.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -28,7 +29,10 @@ impl OfflineSince {
         let gone: BTreeSet<_> =
             self.since.iter().filter(|(_, since)| is_over(since)).map(|(id, _)| *id).collect();
         for id in gone.difference(&self.gone) {
-            warn!(broker = %id, "a broker has been offline for replica.replacement.delay.ms: its replicas are reassigned");
+            warn!(
+                broker = %id,
+                "a broker has been offline for replica.replacement.delay.ms: its replicas are reassigned"
+            );
         }
         self.gone = gone;
     }

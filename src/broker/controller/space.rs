@@ -78,8 +78,8 @@ struct Amount {
     bytes: u64,
 }
 
-/// The bytes and the number of new logs that fit, in whatever order they arrive. Each goes to the directory with the fewest logs, so one with
-/// little room does not matter until the others have as many.
+/// The bytes and the number of new logs that fit, in whatever order they arrive. Each goes to the directory
+/// with the fewest logs, so one with little room does not matter until the others have as many.
 fn common_room(disks: &[Amount]) -> (u64, usize) {
     let Some(next) = disks.iter().min_by_key(|disk| (disk.logs, disk.bytes)) else { return (0, 0) };
     let (tight, roomy): (Vec<Amount>, Vec<Amount>) =
@@ -145,7 +145,8 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Leaves moves to later rounds if they fit only as long as their brokers do not share a file system. A move alone always fits.
+    /// Leaves moves to later rounds if they fit only as long as their brokers do not share a file system. A
+    /// move alone always fits.
     pub fn defer_for_shared_disks(
         &self,
         members: &[Member],
@@ -186,7 +187,8 @@ impl<'a> Space<'a> {
         machine(one) == machine(other) && sizes(one).any(|size| sizes(other).any(|it| it == size))
     }
 
-    /// What each broker has yet to create and fetch for its replicas outside of the ISR: new ones, and those of a replaced disk.
+    /// What each broker has yet to create and fetch for its replicas outside of the ISR: new ones, and those
+    /// of a replaced disk.
     fn owed(&self, partitions: &[PartitionAssignment]) -> BTreeMap<BrokerId, Amount> {
         let mut all: BTreeMap<_, Amount> = BTreeMap::new();
         for placed in partitions {
@@ -263,7 +265,8 @@ mod tests {
         assert_eq!([0, 4, 5].map(beside_full), [(900, 5), (900, 1), (10, usize::MAX)]);
     }
 
-    /// The moves that begin at once when broker 1 leaves with four logs of 3 GB, and brokers 2 and 3 each see room for two.
+    /// The moves that begin at once when broker 1 leaves with four logs of 3 GB, and brokers 2 and 3 each see
+    /// room for two.
     fn moves_at_once(machines: [&str; 3]) -> usize {
         const GB: u64 = 1_000_000_000;
         let topic = TopicId::new(Uuid::from_u128(1)).unwrap();

@@ -1,5 +1,6 @@
-//! Lag of consumer groups: their committed offsets compared with the ends of the partitions. Only the coordinator of a group reports its
-//! lag, so that the metrics of all brokers can be summed. For a share group that is the share coordinator of each partition.
+//! Lag of consumer groups: their committed offsets compared with the ends of the partitions. Only the
+//! coordinator of a group reports its lag, so that the metrics of all brokers can be summed. For a share
+//! group that is the share coordinator of each partition.
 //!
 //! [`Coordinators::ask_for_ranges`] requests the ranges of partitions from their leaders before each scrape.
 
@@ -43,7 +44,8 @@ pub struct Committed {
 }
 
 impl Committed {
-    /// Number of unfinished records between the committed offset and the high watermark. A share group skips deleted ones.
+    /// Number of unfinished records between the committed offset and the high watermark. A share group skips
+    /// deleted ones.
     pub fn lag(&self) -> Option<i64> {
         // Clients commit -1 to say that they have no position.
         if self.offset < 0 {

@@ -1,8 +1,10 @@
-//! The internal topics of the coordinators. They are created at their first use, and get more replicas when the cluster grows.
+//! The internal topics of the coordinators. They are created at their first use, and get more replicas when
+//! the cluster grows.
 //!
-//! Apache Kafka does not create its internal topics before there are enough brokers. ketcd creates them on one broker, and the
-//! controller starts ordinary reassignments when other brokers join. If at least two brokers run, offline brokers get replicas too, so
-//! that a topic which is created during a rolling upgrade survives the restart of the next broker.
+//! Apache Kafka does not create its internal topics before there are enough brokers. ketcd creates them on
+//! one broker, and the controller starts ordinary reassignments when other brokers join. If at least two
+//! brokers run, offline brokers get replicas too, so that a topic which is created during a rolling upgrade
+//! survives the restart of the next broker.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -27,12 +29,14 @@ use crate::admin::topics::TopicSpec;
 
 /// How long a client's request waits for the creation of a topic.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// With fewer brokers than configured replicas, a topic is created once the number of brokers has not changed for this time. In a
-/// starting cluster all brokers have joined by then, and a single broker delays its first group no longer than this.
+/// With fewer brokers than configured replicas, a topic is created once the number of brokers has not changed
+/// for this time. In a starting cluster all brokers have joined by then, and a single broker delays its first
+/// group no longer than this.
 const BROKERS_SETTLE: Duration = Duration::from_secs(3);
 /// Time between two checks of the number of replicas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
-/// The number of brokers must be unchanged for this time, so that a broker that joins briefly causes no copies.
+/// The number of brokers must be unchanged for this time, so that a broker that joins briefly causes no
+/// copies.
 const SETTLED: Duration = Duration::from_secs(30);
 /// Time limit for starting the reassignments.
 const TIMEOUT: Duration = Duration::from_secs(10);
@@ -43,7 +47,8 @@ const AUDIT_USER: &str = "controller";
 pub(super) type Creation = Shared<BoxFuture<'static, Result<(), Arc<str>>>>;
 
 impl Coordinators {
-    /// Creates the topic of a coordinator and waits until this broker serves it. Concurrent calls share one creation.
+    /// Creates the topic of a coordinator and waits until this broker serves it. Concurrent calls share one
+    /// creation.
     pub async fn make_internal_topic(
         self: &Arc<Self>,
         coordinator: &Arc<dyn AnyCoordinator>,
@@ -63,7 +68,8 @@ impl Coordinators {
         creation.await
     }
 
-    /// Waits until there are enough brokers for the topic, or until their number has not changed for [`BROKERS_SETTLE`].
+    /// Waits until there are enough brokers for the topic, or until their number has not changed for
+    /// [`BROKERS_SETTLE`].
     async fn wait_for_replicas(&self, topic: &InternalTopic) -> Arc<ClusterImage> {
         let mut images = self.cx.metadata.images();
         loop {
@@ -128,8 +134,8 @@ fn replicas_possible(image: &ClusterImage, factor: i16) -> usize {
     live.clamp(1, usize::try_from(factor).unwrap_or(1).max(1))
 }
 
-/// The replication factor of a new internal topic. It counts the offline brokers, unless the running brokers are too few to take
-/// writes with [`min_isr`] of three replicas.
+/// The replication factor of a new internal topic. It counts the offline brokers, unless the running brokers
+/// are too few to take writes with [`min_isr`] of three replicas.
 fn initial_replicas(image: &ClusterImage, factor: i16) -> usize {
     let hosts = Hosts::of(image);
     let staying = || hosts.running().filter(|id| !is_leaving(image, *id));
@@ -141,7 +147,8 @@ fn initial_replicas(image: &ClusterImage, factor: i16) -> usize {
     staying().chain(hosts.offline()).count().min(usize::try_from(factor).unwrap_or(1).max(1))
 }
 
-/// `min.insync.replicas` of an internal topic with this number of replicas: 2 for three or more. `None`: the brokers' default applies.
+/// `min.insync.replicas` of an internal topic with this number of replicas: 2 for three or more. `None`: the
+/// brokers' default applies.
 const fn min_isr(replicas: usize) -> Option<usize> {
     if replicas >= 3 { Some(2) } else { None }
 }
@@ -175,7 +182,8 @@ async fn grow(coordinators: &Coordinators, internal: &InternalTopic) {
     let partitions = reassigns.len();
     info!(topic = internal.name, replicas, partitions, "adding replicas to the {}", internal.title);
     if let Some(min_isr) = min_isr(replicas) {
-        // The effective value is at most a partition's number of replicas: it rises when the new replicas are added.
+        // The effective value is at most a partition's number of replicas: it rises when the new replicas are
+        // added.
         let set = move |entries: &mut BTreeMap<String, String>| {
             entries.entry("min.insync.replicas".to_owned()).or_insert_with(|| min_isr.to_string());
         };
@@ -191,7 +199,8 @@ async fn grow(coordinators: &Coordinators, internal: &InternalTopic) {
     }
 }
 
-/// Reassignments for the partitions with fewer than `replicas`: current replicas first, then new ones, in unused racks and on unused nodes if possible.
+/// Reassignments for the partitions with fewer than `replicas`: current replicas first, then new ones, in
+/// unused racks and on unused nodes if possible.
 fn missing(image: &ClusterImage, topic: &TopicImage, replicas: usize) -> Vec<Reassign> {
     let live = image.brokers.values().filter(|broker| broker.takes_replicas());
     let candidates: Vec<Candidate> = live.map(|broker| Candidate::of(broker)).collect();

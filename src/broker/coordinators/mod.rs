@@ -1,4 +1,5 @@
-//! The coordinators of this broker: their logs, the partitions that this broker leads, and the search for the coordinator of a key.
+//! The coordinators of this broker: their logs, the partitions that this broker leads, and the search for the
+//! coordinator of a key.
 
 pub mod group_lag;
 pub mod internal_topics;
@@ -85,7 +86,8 @@ impl Coordinators {
         [self.group.clone(), self.transaction.clone(), self.share.clone()]
     }
 
-    /// Gives the coordinators the partitions that this broker leads in `image`. Call it after the partitions took their roles.
+    /// Gives the coordinators the partitions that this broker leads in `image`. Call it after the partitions
+    /// took their roles.
     pub(super) fn lead_coordinators(&self, image: &Arc<ClusterImage>) {
         for coordinator in self.all() {
             let name = coordinator.options().topic.name;

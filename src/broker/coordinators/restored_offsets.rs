@@ -1,7 +1,8 @@
-//! Appends the offsets that a restore from a bucket has left in etcd to a coordinator's topic, before the coordinator loads it.
+//! Appends the offsets that a restore from a bucket has left in etcd to a coordinator's topic, before the
+//! coordinator loads it.
 //!
-//! The n-th offset becomes the n-th record of the log. So a new leader continues where the last one stopped, and no offset is appended
-//! twice. A log that was not lost has had a record for each of them, and gets none.
+//! The n-th offset becomes the n-th record of the log. So a new leader continues where the last one stopped,
+//! and no offset is appended twice. A log that was not lost has had a record for each of them, and gets none.
 
 use std::time::Duration;
 

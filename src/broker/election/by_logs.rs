@@ -1,7 +1,9 @@
-//! Elects a leader that may lack records: in an unclean election, or after all eligible replicas have lost power or their files (rule U1).
+//! Elects a leader that may lack records: in an unclean election, or after all eligible replicas have lost
+//! power or their files (rule U1).
 //!
-//! The candidate waits for the replicas that are offline, asks all how far their logs reach, and sends its ballot for the most complete one.
-//! This has a task of its own, because a replica may take minutes to start and to recover its log.
+//! The candidate waits for the replicas that are offline, asks all how far their logs reach, and sends its
+//! ballot for the most complete one. This has a task of its own, because a replica may take minutes to start
+//! and to recover its log.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -107,7 +109,8 @@ fn due_ballots(elections: &Elections, image: &ClusterImage) -> BTreeMap<Partitio
     ballots
 }
 
-/// Asks the registered replicas of `partitions` for their logs. A broker that cannot tell now is missing in the result.
+/// Asks the registered replicas of `partitions` for their logs. A broker that cannot tell now is missing in
+/// the result.
 pub(crate) async fn collect(
     cx: &BrokerContext,
     peers: &Peers,
@@ -187,7 +190,8 @@ pub fn report(cx: &BrokerContext, partitions: &[PartitionId]) -> Vec<RestoredLog
 fn log_for_election(partition: &Arc<Partition>) -> Option<ComparedLog> {
     match (partition.offline_state(), partition.log().damage()) {
         (None, _) => compared_log(partition),
-        // After a power failure, each replica may lack the end of its log. It goes on with the rest in a moment.
+        // After a power failure, each replica may lack the end of its log. It goes on with the rest in a
+        // moment.
         (
             Some((OfflineReason::Damaged | OfflineReason::MissedRemovals | OfflineReason::Shortened, _)),
             None | Some(Unusable::EndMissing { .. }),

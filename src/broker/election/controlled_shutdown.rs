@@ -1,5 +1,6 @@
-//! Controlled shutdown: a broker that is asked to stop waits while its partitions need it (rule U6). On Kubernetes, nothing else keeps a
-//! rolling update from stopping a broker while the node of another one is dead.
+//! Controlled shutdown: a broker that is asked to stop waits while its partitions need it (rule U6). On
+//! Kubernetes, nothing else keeps a rolling update from stopping a broker while the node of another one is
+//! dead.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,11 +19,13 @@ use super::Elections;
 use crate::context::BrokerContext;
 use crate::links::linked_brokers;
 
-/// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop itself.
+/// The wait in a pod if none is configured. It leaves 10 s of Kubernetes' default grace period for the stop
+/// itself.
 const WAIT_IN_POD: Duration = Duration::from_secs(20);
 /// Interval between two checks of the partitions.
 const POLL_INTERVAL: Duration = Duration::from_millis(200);
-/// Without etcd, each broker has the reports of all others within this time. An election in etcd is over by then too.
+/// Without etcd, each broker has the reports of all others within this time. An election in etcd is over by
+/// then too.
 const ALL_KNOW_WITHIN: Duration = Duration::from_secs(3);
 
 /// Returns when this broker may stop, or after `controlled.shutdown.wait.ms`. It serves as before meanwhile.
@@ -37,8 +40,12 @@ pub async fn wait_until_safe_to_stop(elections: &Elections) {
 
     tokio::select! {
         () = wait(elections, limit) => {}
-        () = until_all_stop_without_etcd(&elections.cx) => info!("all brokers were asked to stop, and none can come back without etcd: stopping"),
-        () = tokio::time::sleep(limit) => warn!("controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"),
+        () = until_all_stop_without_etcd(&elections.cx) => info!(
+            "all brokers were asked to stop, and none can come back without etcd: stopping"
+        ),
+        () = tokio::time::sleep(limit) => warn!(
+            "controlled.shutdown.wait.ms has passed: stopping although writes may fail without this broker"
+        ),
     }
     elections.cx.health.set(ProblemKind::Draining, None);
 }
@@ -81,7 +88,8 @@ async fn wait(elections: &Elections, limit: Duration) {
         cx.health.set(ProblemKind::Draining, needed.map(|needed| needed.problem(limit)));
 
         if cx.image().brokers.get(&cx.id()).is_some_and(|live| !live.waits_to_stop) {
-            // After a failure the next round tries again. Until then, other brokers only wait longer than they have to.
+            // After a failure the next round tries again. Until then, other brokers only wait longer than
+            // they have to.
             drop(cx.metadata.set_waits_to_stop().await);
         }
         tokio::time::sleep(POLL_INTERVAL).await;
@@ -108,7 +116,8 @@ impl StillNeeded {
         Message {
             fact: &format!("it was asked to stop, but {}", self.cause),
             consequence: &format!("it waits at most {} s", limit.as_secs()),
-            repair: "start the broker or the etcd that it waits for, or send a second signal to stop it at once",
+            repair: "start the broker or the etcd that it waits for, or send a second signal to stop it \
+                at once",
         }
         .of(ProblemKind::Draining, self.partitions)
     }

@@ -1,4 +1,5 @@
-//! Asks brokers which of their replicas have damaged records, so that a preferred election can skip these replicas (rule U4).
+//! Asks brokers which of their replicas have damaged records, so that a preferred election can skip these
+//! replicas (rule U4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -59,7 +60,8 @@ pub(crate) async fn with_damaged_preferred(
     partitions.into_iter().filter(is_damaged).collect()
 }
 
-/// A broker that does not respond, or whose version lacks the report, counts as intact. If it is elected with damage, it hands over again.
+/// A broker that does not respond, or whose version lacks the report, counts as intact. If it is elected with
+/// damage, it hands over again.
 async fn on_brokers(peers: &Peers, brokers: BTreeSet<BrokerId>) -> Vec<DamagedReplica> {
     let reports = brokers.into_iter().map(|broker| async move {
         if broker == peers.cx.id() {

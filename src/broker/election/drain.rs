@@ -1,4 +1,5 @@
-//! Hands leaderships over to other brokers while `ketcd.draining` is set, and before this broker stops (rule U5).
+//! Hands leaderships over to other brokers while `ketcd.draining` is set, and before this broker stops
+//! (rule U5).
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
@@ -30,11 +31,13 @@ const RETRY: Duration = Duration::from_secs(1);
 const RETRY_AT_THE_END: Duration = Duration::from_millis(20);
 /// With more idle partitions, a broker stops without waiting to leave their ISRs.
 const IDLE_AWAITED_MAX: usize = 2_048;
-/// How long this broker still responds to clients after it has handed over all leaderships. A client that is between two requests then gets
-/// the new leader; a closed connection would leave a producer in doubt about its last request.
+/// How long this broker still responds to clients after it has handed over all leaderships. A client that is
+/// between two requests then gets the new leader; a closed connection would leave a producer in doubt about
+/// its last request.
 const REDIRECTED_WITHIN: Duration = Duration::from_millis(300);
 
-/// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set, until `stop`.
+/// Copies `ketcd.draining` into the flag of the registration, and hands leaderships over while it is set,
+/// until `stop`.
 pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&elections.cx, stop);
     let mut busy = false;
@@ -80,16 +83,17 @@ async fn follow_configuration(
     wanted
 }
 
-/// Whether `ketcd.draining` is set but the registration does not show it yet, as after a start. This broker takes no leaderships until
-/// then.
+/// Whether `ketcd.draining` is set but the registration does not show it yet, as after a start. This broker
+/// takes no leaderships until then.
 pub(super) fn is_to_be_announced(cx: &BrokerContext) -> bool {
     let image = cx.image();
     let announced = image.brokers.get(&cx.id()).is_some_and(|live| live.draining);
     !announced && cx.config.is_draining(&cx.dynamic(&image))
 }
 
-/// Before the process ends: hands leaderships over, removes this broker from the ISRs, and waits until its own image shows it. Clients
-/// still get responses, with the new leaders. Ends when nothing was handed over for `limit`, or immediately if no broker can take over.
+/// Before the process ends: hands leaderships over, removes this broker from the ISRs, and waits until its
+/// own image shows it. Clients still get responses, with the new leaders. Ends when nothing was handed over
+/// for `limit`, or immediately if no broker can take over.
 pub async fn leave(elections: &Elections, limit: Duration) {
     elections.leaving.store(true, Ordering::Release);
     let me = elections.cx.replica_entry();
@@ -144,8 +148,8 @@ async fn while_it_progresses<T>(
 /// Adds each hand-over to `progress`.
 async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result<usize, MetadataError> {
     let _locked = elections.flags.lock().await;
-    // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders remove it from their ISRs, and no
-    // new leader adds it again (KIP-841).
+    // Set both flags first, in one change: no broker hands leaderships to this broker, all other leaders
+    // remove it from their ISRs, and no new leader adds it again (KIP-841).
     elections.cx.metadata.set_flags(true, true).await?;
 
     let mut handed_over = 0;
@@ -171,8 +175,8 @@ async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result
     Ok(handed_over)
 }
 
-/// Waits until the leaders have removed this broker from their ISRs. If it has many idle partitions, it does not wait for those: their leaders
-/// remove it later, or before they acknowledge the next record.
+/// Waits until the leaders have removed this broker from their ISRs. If it has many idle partitions, it does
+/// not wait for those: their leaders remove it later, or before they acknowledge the next record.
 async fn until_left(cx: &BrokerContext) -> Result<(), MetadataError> {
     let (mut awaited, idle): (Vec<_>, Vec<_>) =
         cx.partitions.all().into_iter().partition(|one| one.log().is_open());
@@ -201,7 +205,8 @@ fn led_by(id: BrokerId) -> SelectedTopics {
     SelectedTopics::new(move |_, topic| !topic.deleting && topic.partitions.iter().any(is_led))
 }
 
-/// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If it `stops`, it also leaves their ISRs.
+/// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If
+/// it `stops`, it also leaves their ISRs.
 fn plan_hand_overs(
     cx: &BrokerContext,
     image: &Arc<ClusterImage>,
@@ -240,8 +245,8 @@ fn plan_hand_overs(
     changes
 }
 
-/// Hands over to a replica in the ELR that cannot join the ISR because its link is broken. Others are waited for, so that they get the
-/// records that were written with acks=1.
+/// Hands over to a replica in the ELR that cannot join the ISR because its link is broken. Others are waited
+/// for, so that they get the records that were written with acks=1.
 fn hand_over_to_eligible(
     cx: &BrokerContext,
     at: PartitionRef<'_>,
@@ -279,7 +284,8 @@ async fn send_hand_overs(cx: &BrokerContext, changes: Vec<PartitionChange>) -> u
     written
 }
 
-/// Whether a partition still depends on `me` although it need not: `me` leads and another broker could, or `me` is in the ISR of a live leader.
+/// Whether a partition still depends on `me` although it need not: `me` leads and another broker could, or
+/// `me` is in the ISR of a live leader.
 fn relies_on(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> bool {
     let led_elsewhere = state.leader.is_some_and(|leader| leader.id != me.id && image.is_registered(leader));
     (led_elsewhere && state.isr.iter().any(|entry| entry.id == me.id))

@@ -1,10 +1,11 @@
-//! The failure detector. It finds dead broker processes before their lease in etcd ends: a process is dead if its connections close *and*
-//! its port refuses new ones.
+//! The failure detector. It finds dead broker processes before their lease in etcd ends: a process is dead if
+//! its connections close *and* its port refuses new ones.
 //!
-//! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the ring of ids. In a cluster of any size,
-//! each broker is therefore watched by as many others as it watches. A timeout proves nothing: a silent host stays registered until its
-//! lease ends. Nor does a refusal at a remembered address, because the name may have another one now. A wrong decision costs the deposed
-//! broker a new registration, nothing else.
+//! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the ring of
+//! ids. In a cluster of any size, each broker is therefore watched by as many others as it watches. A timeout
+//! proves nothing: a silent host stays registered until its lease ends. Nor does a refusal at a remembered
+//! address, because the name may have another one now. A wrong decision costs the deposed broker a new
+//! registration, nothing else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -33,7 +34,8 @@ const WATCHED_MAX: usize = 8;
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(2);
 /// Time until a broker that could not be reached is tried again.
 const RETRY: Duration = Duration::from_secs(1);
-/// Most probes of a port after a connection closed: a dying process may close its connections before its port.
+/// Most probes of a port after a connection closed: a dying process may close its connections before its
+/// port.
 const PROBES: u32 = 20;
 /// Pause between two probes.
 const PROBE_PAUSE: Duration = Duration::from_millis(5);
@@ -42,12 +44,13 @@ const END_TRIES: u32 = 20;
 const END_PAUSE: Duration = Duration::from_millis(250);
 /// Client id of these connections.
 const CLIENT_ID: &str = "ketcd-evidence";
-/// How long a response that names a leader waits for that leader to respond to a check. A dead process is detected within this time.
+/// How long a response that names a leader waits for that leader to respond to a check. A dead process is
+/// detected within this time.
 const CHECK_TIMEOUT: Duration = Duration::from_millis(20);
 /// Most checks that wait for one broker. Further requests do not wait.
 const CHECKS_MAX: usize = 1_024;
-/// Time limit of a check on the connection. It is long because a paused process responds when it continues, and only a closed connection
-/// proves a failure.
+/// Time limit of a check on the connection. It is long because a paused process responds when it continues,
+/// and only a closed connection proves a failure.
 const NO_LIMIT: Duration = Duration::from_secs(86_400);
 /// How long clients still get the address of a dead broker, unless the session timeout is shorter.
 const LISTED_MAX: Duration = Duration::from_secs(5);
@@ -58,8 +61,8 @@ pub(super) struct FailureDetector {
     absent: Mutex<AbsentBrokers>,
     /// Notified when a broker is suspected or cleared.
     changed: watch::Sender<()>,
-    /// Channels to the tasks that watch other brokers. A check gets a value if the broker responds, and a closed channel if its connection
-    /// ends.
+    /// Channels to the tasks that watch other brokers. A check gets a value if the broker responds, and a
+    /// closed channel if its connection ends.
     checks: Mutex<BTreeMap<ReplicaEntry, mpsc::Sender<oneshot::Sender<()>>>>,
 }
 
@@ -74,7 +77,8 @@ impl FailureDetector {
         self.changed.send_replace(());
     }
 
-    /// Checks whether a watched broker is alive. Returns when it responds, is suspected, or does not respond in time.
+    /// Checks whether a watched broker is alive. Returns when it responds, is suspected, or does not respond
+    /// in time.
     async fn check_broker(&self, entry: ReplicaEntry) {
         let (check, response) = oneshot::channel();
         let asked = self.checks.lock().get(&entry).is_some_and(|to| to.try_send(check).is_ok());
@@ -140,7 +144,8 @@ async fn watch(elections: Arc<Elections>, watched: Watched) {
                     connected = Some(peer);
                     continue;
                 }
-                // This needs a separate task, because the current one ends as soon as the image shows that the session ended.
+                // This needs a separate task, because the current one ends as soon as the image shows that
+                // the session ended.
                 Err(ClientError::Refused { .. }) => {
                     let ended = task::spawn(end_dead_session(Arc::clone(&elections), watched.clone()));
                     let _ = ended.await;
@@ -149,14 +154,14 @@ async fn watch(elections: Arc<Elections>, watched: Watched) {
             }
         }
 
-        // Without an established connection before it, a refusal proves nothing: the port may belong to another process, or not be open
-        // yet.
+        // Without an established connection before it, a refusal proves nothing: the port may belong to
+        // another process, or not be open yet.
         tokio::time::sleep(RETRY).await;
     }
 }
 
-/// Sends the requested checks to the broker until the connection ends. The broker is marked as suspected before the waiting requests
-/// continue.
+/// Sends the requested checks to the broker until the connection ends. The broker is marked as suspected
+/// before the waiting requests continue.
 async fn watch_connection(
     detector: &FailureDetector,
     entry: ReplicaEntry,
@@ -199,7 +204,8 @@ async fn watch_connection(
     error
 }
 
-/// Tries to connect again to a broker whose connection closed. [`ClientError::Refused`]: its process is dead. Other errors say nothing.
+/// Tries to connect again to a broker whose connection closed. [`ClientError::Refused`]: its process is dead.
+/// Other errors say nothing.
 async fn probe(security: &ClientSecurity, address: &str) -> Result<BrokerConn, ClientError> {
     for _ in 1..PROBES {
         match BrokerConn::probe(security, address, CLIENT_ID, CONNECT_TIMEOUT).await {
@@ -216,7 +222,8 @@ async fn end_dead_session(elections: Arc<Elections>, watched: Watched) {
     let entry = watched.entry;
     for _ in 0..END_TRIES {
         let image = elections.cx.image();
-        // A broker in a controlled shutdown has handed over its leaderships, and ends its session itself after it closed its logs.
+        // A broker in a controlled shutdown has handed over its leaderships, and ends its session itself
+        // after it closed its logs.
         let stops = image.brokers.get(&entry.id).is_none_or(|live| live.stopping);
         if stops || !image.is_registered(entry) || elections.is_leaving() {
             return;
@@ -228,7 +235,8 @@ async fn end_dead_session(elections: Arc<Elections>, watched: Watched) {
                     events::SESSIONS_ENDED.count();
                     warn!(
                         dead = %entry.id, broker_epoch = %entry.epoch, address = watched.address,
-                        "broker is dead: its connection closed and its port refuses connections; its lease in etcd is revoked"
+                        "broker is dead: its connection closed and its port refuses connections; its lease \
+                         in etcd is revoked"
                     );
                     return;
                 }
@@ -250,7 +258,8 @@ impl Elections {
         absent.clone()
     }
 
-    /// Number of other brokers to which this one has an open connection, so that it detects their failure immediately.
+    /// Number of other brokers to which this one has an open connection, so that it detects their failure
+    /// immediately.
     pub fn watched_brokers(&self) -> usize {
         self.detector.checks.lock().values().filter(|checks| !checks.is_closed()).count()
     }
@@ -260,13 +269,14 @@ impl Elections {
         self.absent_brokers().died().cloned().collect()
     }
 
-    /// Other brokers that lead partitions of `topics` (`None`: all topics) and could be replaced. Any of them may just have died.
+    /// Other brokers that lead partitions of `topics` (`None`: all topics) and could be replaced. Any of them
+    /// may just have died.
     pub fn replaceable_leaders(&self, topics: Option<&[TopicId]>) -> Vec<ReplicaEntry> {
         self.absent_brokers().replaceable_leaders(topics, self.cx.id()).into_iter().collect()
     }
 
-    /// Waits while a leader of `topics` is dead or may be and its successor is being elected. Then the image names the new leader.
-    /// `leaders` are the brokers to check. Waits at most [`HOLD_MAX`].
+    /// Waits while a leader of `topics` is dead or may be and its successor is being elected. Then the image
+    /// names the new leader. `leaders` are the brokers to check. Waits at most [`HOLD_MAX`].
     pub async fn until_leaders_are_known(&self, topics: Option<&[TopicId]>, leaders: Vec<ReplicaEntry>) {
         let detector = &self.detector;
         let begun = self.cx.clock.elapsed();

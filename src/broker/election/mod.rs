@@ -1,10 +1,12 @@
-//! Leaderships of this broker: it campaigns for partitions whose leader is gone, and hands its own over when it drains or stops.
+//! Leaderships of this broker: it campaigns for partitions whose leader is gone, and hands its own over when
+//! it drains or stops.
 //!
-//! [`run`] watches the images for partitions without a leader ([`leaderless`], pure), and sends the ballots that
-//! [`ketcd_replication::election`] decides. No controller is needed: the first valid ballot wins in etcd, and the broker takes
-//! the role from the image that shows it, never from the response to the ballot. [`failure_detector`] detects dead processes before their
-//! lease ends, [`suspected`] delays responses that would name a dead leader, [`drain`] hands leaderships over, and
-//! [`controlled_shutdown`] delays a stop until that is safe. Ballots that may lose records go through [`by_logs`].
+//! [`run`] watches the images for partitions without a leader ([`leaderless`], pure), and sends the ballots
+//! that [`ketcd_replication::election`] decides. No controller is needed: the first valid ballot wins in
+//! etcd, and the broker takes the role from the image that shows it, never from the response to the ballot.
+//! [`failure_detector`] detects dead processes before their lease ends, [`suspected`] delays responses that
+//! would name a dead leader, [`drain`] hands leaderships over, and [`controlled_shutdown`] delays a stop
+//! until that is safe. Ballots that may lose records go through [`by_logs`].
 
 pub mod after_restore;
 pub mod by_logs;
@@ -44,11 +46,13 @@ const INACTIVE_RETRY: Duration = Duration::from_millis(200);
 pub struct Elections {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
-    /// This process is stopping: it sends no ballots, and the flags of its registration no longer follow the configuration.
+    /// This process is stopping: it sends no ballots, and the flags of its registration no longer follow the
+    /// configuration.
     leaving: AtomicBool,
     /// Held while the flags of the registration are changed.
     flags: tokio::sync::Mutex<()>,
-    /// Held while this broker has ballots to send, so that ISR changes of idle partitions wait for the elections.
+    /// Held while this broker has ballots to send, so that ISR changes of idle partitions wait for the
+    /// elections.
     pub(super) campaign: tokio::sync::Mutex<()>,
     /// Brokers that are dead or may be.
     detector: FailureDetector,
@@ -79,7 +83,8 @@ impl Elections {
         !self.cx.metadata.is_fenced() && !self.is_leaving() && self.cx.is_etcd_reachable()
     }
 
-    /// Whether this broker holds the partition with a recovered log that is online, in a working directory (rule B3).
+    /// Whether this broker holds the partition with a recovered log that is online, in a working directory
+    /// (rule B3).
     fn can_serve(&self, topic: TopicId, partition: i32) -> bool {
         let Some(topic) = self.cx.partitions.topic_by_id(topic) else { return false };
         topic.partition(partition).is_some_and(|partition| {
@@ -162,7 +167,8 @@ fn random_fraction() -> f64 {
     f64::from(u32::try_from(random::below(STEPS.into())).unwrap_or(0)) / f64::from(STEPS)
 }
 
-/// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections that may lose records.
+/// Counts and logs the outcomes of ballots: one line for all normal elections, one per topic for elections
+/// that may lose records.
 fn report_outcomes(cx: &BrokerContext, ballots: &[Ballot], outcomes: &[PartitionOutcome], took: Duration) {
     let mut won = 0_usize;
     let mut lost = 0_usize;

@@ -1,8 +1,10 @@
-//! Tracks brokers that died recently or may be dead, and decides whether a response that names leaders waits for an election. Pure.
+//! Tracks brokers that died recently or may be dead, and decides whether a response that names leaders waits
+//! for an election. Pure.
 //!
-//! A client that loses its connection to a leader requests the new leader from another broker within milliseconds. If the response names
-//! the old leader again, the client retries only after its own pause: `topic.metadata.refresh.fast.interval.ms` and up to a second in
-//! librdkafka, `retry.backoff.ms` in Java. The response is therefore delayed until the election is over, normally about 10 ms.
+//! A client that loses its connection to a leader requests the new leader from another broker within
+//! milliseconds. If the response names the old leader again, the client retries only after its own pause:
+//! `topic.metadata.refresh.fast.interval.ms` and up to a second in librdkafka, `retry.backoff.ms` in Java.
+//! The response is therefore delayed until the election is over, normally about 10 ms.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -48,7 +50,8 @@ impl AbsentBrokers {
         self.suspected.retain(|entry| image.is_registered(*entry));
     }
 
-    /// Records that the connection to this broker closed. Whether its process is dead is known within milliseconds.
+    /// Records that the connection to this broker closed. Whether its process is dead is known within
+    /// milliseconds.
     pub fn suspect(&mut self, entry: ReplicaEntry) {
         self.suspected.insert(entry);
     }
@@ -58,14 +61,16 @@ impl AbsentBrokers {
         self.suspected.remove(&entry);
     }
 
-    /// Brokers that died recently and did not return. They stay in the list of brokers that clients get: librdkafka ends its thread for a
-    /// broker that is missing there, and moves that broker's partitions only at its next metadata refresh.
+    /// Brokers that died recently and did not return. They stay in the list of brokers that clients get:
+    /// librdkafka ends its thread for a broker that is missing there, and moves that broker's partitions only
+    /// at its next metadata refresh.
     pub fn died(&self) -> impl Iterator<Item = &Arc<BrokerImage>> {
         let dead = self.died.values().map(|death| &death.last_registration);
         dead.filter(|broker| !self.image.brokers.contains_key(&broker.id))
     }
 
-    /// Returns the leaders, except `me`, of partitions in `topics` (`None`: all topics) that another replica can take over.
+    /// Returns the leaders, except `me`, of partitions in `topics` (`None`: all topics) that another replica
+    /// can take over.
     pub fn replaceable_leaders(&self, topics: Option<&[TopicId]>, me: BrokerId) -> BTreeSet<ReplicaEntry> {
         let mut leaders = BTreeSet::new();
         for state in self.partitions(topics) {
@@ -81,8 +86,8 @@ impl AbsentBrokers {
         leaders
     }
 
-    /// Whether a response about `topics` (`None`: all topics) is still delayed `waited` after the request: a leader is dead or may be, and
-    /// another replica can take over. Without etcd no replica can.
+    /// Whether a response about `topics` (`None`: all topics) is still delayed `waited` after the request: a
+    /// leader is dead or may be, and another replica can take over. Without etcd no replica can.
     pub fn is_held(&self, topics: Option<&[TopicId]>, waited: Duration, etcd_reachable: bool) -> bool {
         let is_undecided = |state: &Arc<PartitionImage>| {
             state.leader.is_some_and(|leader| self.is_absent(leader) && self.has_successor(state, leader))

@@ -1,4 +1,5 @@
-//! Writes the problem that `ketcd cluster health` shows for elections that wait until the logs of the replicas can be compared.
+//! Writes the problem that `ketcd cluster health` shows for elections that wait until the logs of the
+//! replicas can be compared.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

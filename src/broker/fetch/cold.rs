@@ -1,7 +1,9 @@
-//! Limits how long a response waits for records that are not in memory, because its other partitions wait too.
+//! Limits how long a response waits for records that are not in memory, because its other partitions wait
+//! too.
 //!
-//! A fetch loads one partition at a time, so the queue of the storage threads does not grow with its partitions. After [`DISK_WAIT_MAX`] it
-//! leaves out the partitions that need the disk, and responds. The next fetch of the connection begins with them.
+//! A fetch loads one partition at a time, so the queue of the storage threads does not grow with its
+//! partitions. After [`DISK_WAIT_MAX`] it leaves out the partitions that need the disk, and responds. The
+//! next fetch of the connection begins with them.
 
 use std::future::poll_fn;
 use std::pin::Pin;
@@ -13,7 +15,8 @@ use tokio::time::Instant;
 
 use super::fetched::Fetched;
 
-/// After this time a fetch begins no other read that needs the disk. It always completes the one that it has begun.
+/// After this time a fetch begins no other read that needs the disk. It always completes the one that it has
+/// begun.
 pub const DISK_WAIT_MAX: Duration = Duration::from_millis(50);
 
 /// The time since the first read of a response had to wait. Until then it reads no clock.
@@ -40,8 +43,8 @@ impl DiskWait {
     }
 }
 
-/// The partition with which the next fetch of a connection begins, if the last one has left out cold partitions. Otherwise those at the
-/// end of a request would starve.
+/// The partition with which the next fetch of a connection begins, if the last one has left out cold
+/// partitions. Otherwise those at the end of a request would starve.
 #[derive(Debug, Default)]
 pub struct FetchRotation {
     first: Mutex<Option<PartitionKey>>,
@@ -53,14 +56,16 @@ impl FetchRotation {
         self.first.lock().take()
     }
 
-    /// Notes the first partition that was left out. The very first one has had its turn, also if its records are still in the bucket.
+    /// Notes the first partition that was left out. The very first one has had its turn, also if its records
+    /// are still in the bucket.
     pub(super) fn note_left_out<'a>(&self, in_order_of_reads: impl Iterator<Item = &'a Fetched>) {
         let left_out = in_order_of_reads.skip(1).find(|one| one.is_left_out());
         *self.first.lock() = left_out.map(|one| one.asked.key.clone());
     }
 }
 
-/// The places of `keys` in a cycle that begins with `first`. It follows the order of the keys, because that of a session changes with each fetch.
+/// The places of `keys` in a cycle that begins with `first`. It follows the order of the keys, because that
+/// of a session changes with each fetch.
 pub(super) fn rotated_places<'a>(
     keys: impl Iterator<Item = &'a PartitionKey>,
     first: &PartitionKey,

@@ -1,4 +1,5 @@
-//! What a fetch has found in one partition. Most partitions of a large fetch have no new records, so only the result of the others is large.
+//! What a fetch has found in one partition. Most partitions of a large fetch have no new records, so only the
+//! result of the others is large.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -73,7 +74,8 @@ impl Records {
         self.read.cursor.is_none_or(|cursor| cursor.offset() < self.end)
     }
 
-    /// How far they advance a client that has fetched `from`. Without compaction and transactions, that is the number of records.
+    /// How far they advance a client that has fetched `from`. Without compaction and transactions, that is
+    /// the number of records.
     pub fn offsets_after(&self, from: i64) -> u64 {
         self.read.cursor.map_or(0, |next| next.offset().get().saturating_sub(from).max(0).unsigned_abs())
     }
@@ -170,7 +172,8 @@ pub struct FetchError {
     pub bounds: Option<(Offset, Offset)>,
     /// With `bounds`: the records from this offset to the start of the log were lost, and not deleted.
     pub lost_from: Option<Offset>,
-    /// The error does not end the wait of the fetch. The store may be away for long, and clients would repeat their fetches without a pause.
+    /// The error does not end the wait of the fetch. The store may be away for long, and clients would repeat
+    /// their fetches without a pause.
     pub can_wait: bool,
 }
 

@@ -1,5 +1,5 @@
-//! Limits how fast this broker, as a leader, sends partitions to followers that are not in sync (KIP-73, Kafka's `ReplicationQuotaManager` and
-//! `ReplicaManager.shouldLeaderThrottle`).
+//! Limits how fast this broker, as a leader, sends partitions to followers that are not in sync (KIP-73,
+//! Kafka's `ReplicationQuotaManager` and `ReplicaManager.shouldLeaderThrottle`).
 //!
 //! As in Kafka, the bytes that followers in sync get of these partitions count too, but are not limited.
 

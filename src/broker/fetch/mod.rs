@@ -1,5 +1,5 @@
-//! One fetch from many partitions: it reads once, and waits for more records if there are too few (Kafka's `ReplicaManager.readFromLog` and
-//! `DelayedFetch`).
+//! One fetch from many partitions: it reads once, and waits for more records if there are too few (Kafka's
+//! `ReplicaManager.readFromLog` and `DelayedFetch`).
 
 pub(super) mod cold;
 mod fetched;
@@ -32,10 +32,11 @@ use super::context::BrokerContext;
 
 /// How many times the unchanged partitions of a session are read within `replica.lag.time.max.ms`.
 const READS_IN_LAG: u32 = 6;
-/// A follower gets an immediate response if more than this many partitions have new offsets, because each change reads them all again.
+/// A follower gets an immediate response if more than this many partitions have new offsets, because each
+/// change reads them all again.
 const UNANSWERED_MAX: usize = 32;
-/// How long a fetch waits at most for partitions whose role has not begun, also if its `max_wait` is longer. The recovery of a log may take
-/// minutes.
+/// How long a fetch waits at most for partitions whose role has not begun, also if its `max_wait` is longer.
+/// The recovery of a log may take minutes.
 const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(1);
 
 /// What the fetches of a broker share.
@@ -69,11 +70,13 @@ pub struct FetchParams<'a> {
     pub max_bytes: usize,
     /// Only records below the last stable offset (`read_committed`).
     pub read_committed: bool,
-    /// Id and broker epoch of the follower that fetches; `None`: a consumer. Followers read up to the log end.
+    /// Id and broker epoch of the follower that fetches; `None`: a consumer. Followers read up to the log
+    /// end.
     pub follower: Option<ReplicaEntry>,
     /// The client is a consumer that may read from a follower (v11+, KIP-392).
     pub may_read_follower: bool,
-    /// Location of a consumer that may be redirected to the nearest replica, and the image to find that replica in.
+    /// Location of a consumer that may be redirected to the nearest replica, and the image to find that
+    /// replica in.
     pub near: Option<(ClientMetadata<'a>, &'a ClusterImage)>,
     /// The topics that a consumer may read; `None`: all.
     pub permissions: Option<&'a Permissions>,
@@ -91,8 +94,8 @@ impl FetchParams<'_> {
     }
 }
 
-/// Reads the partitions of a request, and waits if there are fewer than `min_bytes`. Returns early on any error, as Kafka does. If the next
-/// request of the session arrives first, that one reads the rest.
+/// Reads the partitions of a request, and waits if there are fewer than `min_bytes`. Returns early on any
+/// error, as Kafka does. If the next request of the session arrives first, that one reads the rest.
 ///
 /// Cost: one read for each partition that the request names, and one more for each change while it waits.
 pub async fn fetch(
@@ -201,8 +204,8 @@ impl Fetch<'_> {
         fetched: &[Fetched],
         total_bytes: usize,
     ) -> bool {
-        // Records and errors stay marked as changed, until the next request shows that the client has received them. The next read uses
-        // this order: partitions that did not fit come first.
+        // Records and errors stay marked as changed, until the next request shows that the client has
+        // received them. The next read uses this order: partitions that did not fit come first.
         let left_out = fetched.iter().filter(|one| one.is_left_out());
         let with_content = fetched.iter().filter(|one| !one.is_left_out() && !one.is_idle());
         watch.mark_all(left_out.chain(with_content).map(|one| &one.asked.key));
@@ -230,8 +233,8 @@ impl Fetch<'_> {
             || self.follower_awaits_offsets(fetched)
     }
 
-    /// Whether a follower needs new offsets immediately: DeleteRecords waits for its log start, and its consumers for its high watermark.
-    /// Kafka does the latter if a replica selector is configured.
+    /// Whether a follower needs new offsets immediately: DeleteRecords waits for its log start, and its
+    /// consumers for its high watermark. Kafka does the latter if a replica selector is configured.
     fn follower_awaits_offsets(&self, fetched: &[Fetched]) -> bool {
         if self.params.follower.is_none() {
             return false;
@@ -287,7 +290,8 @@ impl Fetch<'_> {
     }
 }
 
-/// Marks the partitions that must be read again after a wait: the `changed` ones, and those whose result depends on the ones before them.
+/// Marks the partitions that must be read again after a wait: the `changed` ones, and those whose result
+/// depends on the ones before them.
 fn mark_outdated(fetched: &mut [Fetched], mut changed: Vec<PartitionKey>) {
     // Indexes are quicker to compare than topics.
     let order = |one: &PartitionKey, other: &PartitionKey| {

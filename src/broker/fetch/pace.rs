@@ -1,8 +1,9 @@
 //! How often a consumer without a session fetches, while records keep arriving and the cores are full.
 //!
-//! Each of its requests and responses names all its partitions, so a fetch costs both sides about the same with one record as with hundreds.
-//! At full speed such a consumer takes all the CPU time that is left, and producers then wait for a core at each step of replication. So
-//! after a response with records of many partitions, its next fetch is held for a time that grows with the idle ones.
+//! Each of its requests and responses names all its partitions, so a fetch costs both sides about the same
+//! with one record as with hundreds. At full speed such a consumer takes all the CPU time that is left, and
+//! producers then wait for a core at each step of replication. So after a response with records of many
+//! partitions, its next fetch is held for a time that grows with the idle ones.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -13,12 +14,15 @@ use tokio::time::Instant;
 
 use super::fetched::Fetched;
 
-/// librdkafka and the broker together need about 2 µs of CPU time for an idle partition, so these then take a twentieth of a core.
+/// librdkafka and the broker together need about 2 µs of CPU time for an idle partition, so these then take a
+/// twentieth of a core.
 const PAUSE_FOR_IDLE: Duration = Duration::from_micros(40);
-/// A pause must gather records at least this often, or the next one is shorter. Callers that each wait for their record before they send
-/// the next one would otherwise keep a long pause going, and spend all their time in it.
+/// A pause must gather records at least this often, or the next one is shorter. Callers that each wait for
+/// their record before they send the next one would otherwise keep a long pause going, and spend all their
+/// time in it.
 const PAUSE_FOR_RECORDS: Duration = Duration::from_micros(700);
-/// The first partitions with records add nothing to the pause, because a few callers alone already write to several.
+/// The first partitions with records add nothing to the pause, because a few callers alone already write to
+/// several.
 const UNCOUNTED_PARTITIONS: u32 = 2;
 /// Timers are not more exact than this, so a shorter pause is left out.
 const PAUSE_MIN: Duration = Duration::from_millis(1);

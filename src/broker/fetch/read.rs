@@ -1,8 +1,9 @@
 //! Reads the partitions of a fetch once, in the order of the request unless [`super::cold`] gives another.
 //!
-//! A client without a session names all its partitions each time. So what they have in common is looked up once, and a partition without
-//! new records gets only the checks of its role and its offsets. What runs for each partition is `#[inline]`: the release build does not
-//! inline across codegen units, and any change of the crate can move a function to another unit.
+//! A client without a session names all its partitions each time. So what they have in common is looked up
+//! once, and a partition without new records gets only the checks of its role and its offsets. What runs for
+//! each partition is `#[inline]`: the release build does not inline across codegen units, and any change of
+//! the crate can move a function to another unit.
 
 use std::ops::Range;
 use std::pin::pin;
@@ -28,7 +29,8 @@ use super::session::FetchPartition;
 use super::{FetchParams, Fetches};
 use crate::context::partitions::{Topic, TopicTable};
 
-/// How long a read waits at least for partitions whose role has not begun. Usually a role begins within milliseconds.
+/// How long a read waits at least for partitions whose role has not begun. Usually a role begins within
+/// milliseconds.
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
 /// How many fetches ahead of a reader records are loaded and checked.
 const FETCHES_AHEAD: usize = 8;
@@ -65,7 +67,8 @@ pub(crate) struct Reader<'a> {
     /// The size of the records so far.
     total_bytes: usize,
     committed_wait: DiskWait,
-    /// Producers wait for uncommitted records, so these do not queue behind the partitions that a follower copies.
+    /// Producers wait for uncommitted records, so these do not queue behind the partitions that a follower
+    /// copies.
     uncommitted_wait: DiskWait,
     /// Whether a partition was left out as [`Content::Cold`].
     has_cold: bool,
@@ -151,7 +154,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads partitions of one topic until one has a step left that may wait. This loop is not `async`, because most have none.
+    /// Reads partitions of one topic until one has a step left that may wait. This loop is not `async`,
+    /// because most have none.
     fn next_unfinished<'f, 't>(
         &self,
         topic: Option<&'t Topic>,
@@ -218,7 +222,8 @@ impl<'a> Reader<'a> {
         Ok(())
     }
 
-    /// Gives `one` its outcome, without records. As a call, it would return large values through memory for each idle partition.
+    /// Gives `one` its outcome, without records. As a call, it would return large values through memory for
+    /// each idle partition.
     #[inline(always)]
     fn read_offsets(
         &self,
@@ -276,7 +281,8 @@ impl<'a> Reader<'a> {
         if self.has_enough() { soon } else { self.ready_before.max(soon) }
     }
 
-    /// Returns what the client gets in the place of records, if it should not read on here. Notes the position of a follower.
+    /// Returns what the client gets in the place of records, if it should not read on here. Notes the
+    /// position of a follower.
     #[inline(always)]
     fn check_position(
         &self,
@@ -295,7 +301,8 @@ impl<'a> Reader<'a> {
             Some(follower) => partition
                 .fetched_by_follower(follower, position, asked.log_start, asked.current_leader_epoch)
                 .map_err(|error| self.with_current_leader(error, partition))?,
-            // Records above a follower's high watermark may still be truncated: they do not prove a divergence.
+            // Records above a follower's high watermark may still be truncated: they do not prove a
+            // divergence.
             None if source != Source::Leader && from > log.high_watermark() => None,
             None => follower::divergence(log.as_ref(), position),
         };
@@ -445,8 +452,8 @@ fn out_of_range(partition: &Partition) -> FetchError {
     }
 }
 
-/// A follower that begins again at the leader's log start must learn of a loss before it. When it leads, it must not treat the consumers
-/// there as out of range.
+/// A follower that begins again at the leader's log start must learn of a loss before it. When it leads, it
+/// must not treat the consumers there as out of range.
 #[cold]
 fn with_lost_start(error: FetchError, partition: &Partition) -> FetchError {
     FetchError { lost_from: error.bounds.and_then(|(start, _)| partition.lost_before(start)), ..error }

@@ -1,6 +1,8 @@
-//! While this broker cannot reach etcd, it asks the other brokers who leads, and lets its clients go there (rules L16, L17).
+//! While this broker cannot reach etcd, it asks the other brokers who leads, and lets its clients go there
+//! (rules L16, L17).
 //!
-//! A majority of brokers without etcd goes on as in an outage of etcd, so its clients do not find the leaders on the other side.
+//! A majority of brokers without etcd goes on as in an outage of etcd, so its clients do not find the leaders
+//! on the other side.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,7 +26,8 @@ use crate::context::image_updates::ImageUpdates;
 use crate::context::links::PROBE_INTERVAL;
 use crate::peers::{BrokerRequest, Peers};
 
-/// How often the session is checked while it and all links are in order. No image announces that etcd is gone.
+/// How often the session is checked while it and all links are in order. No image announces that etcd is
+/// gone.
 const SESSION_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
 /// Keeps [`BrokerContext::image_for_clients`] current until `stop`.
@@ -101,7 +104,8 @@ impl Corrector {
         self.cx.links.to(id).state() == LinkState::Broken
     }
 
-    /// Learns the leaders if that is possible. Otherwise returns the brokers that may have taken over unnoticed.
+    /// Learns the leaders if that is possible. Otherwise returns the brokers that may have taken over
+    /// unnoticed.
     async fn learn_leaders(&mut self, others: &[BrokerId], image: &ClusterImage) -> Vec<BrokerId> {
         let (lost, reached): (Vec<_>, Vec<_>) = others.iter().partition(|id| self.is_broken(**id));
         let reports: Vec<_> = reached.iter().map(|id| self.cx.links.report_of(*id)).collect();

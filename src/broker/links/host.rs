@@ -1,8 +1,9 @@
-//! Tells a silent host from a busy broker while a probe is late, by opening a connection in each [`PROBE_INTERVAL`].
+//! Tells a silent host from a busy broker while a probe is late, by opening a connection in each
+//! [`PROBE_INTERVAL`].
 //!
-//! The kernel accepts a connection also for a process that gets no CPU time. Each attempt is a new packet, so a full link must lose all of
-//! them, whereas TCP repeats a request only three times in that time. Silence is counted in attempts, not by the clock: a pause of this
-//! process is no failure of the other one.
+//! The kernel accepts a connection also for a process that gets no CPU time. Each attempt is a new packet, so
+//! a full link must lose all of them, whereas TCP repeats a request only three times in that time. Silence is
+//! counted in attempts, not by the clock: a pause of this process is no failure of the other one.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,7 +1,8 @@
-//! Finds the links to other brokers that are broken, and what has changed while this broker cannot reach etcd.
+//! Finds the links to other brokers that are broken, and what has changed while this broker cannot reach
+//! etcd.
 //!
-//! [`probe`] tests one link, [`host`] tells a silent host from a busy one, and [`deposed`] asks other brokers for the leaders.
-//! [`ketcd_replication::links`] and [`ketcd_replication::deposed`] decide.
+//! [`probe`] tests one link, [`host`] tells a silent host from a busy one, and [`deposed`] asks other brokers
+//! for the leaders. [`ketcd_replication::links`] and [`ketcd_replication::deposed`] decide.
 
 pub mod deposed;
 mod host;

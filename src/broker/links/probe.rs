@@ -88,7 +88,8 @@ impl Prober {
             biased;
             report = self.until_response(&probe) => return Ok(report),
             () = host.until_silent(), if !is_broken => "its host does not respond".to_owned(),
-            () = until_response_limit(&cx.links, id) => format!("it accepts connections, but did not respond within {limit:?}"),
+            () = until_response_limit(&cx.links, id) => format!("it accepts connections, but did not respond \
+                within {limit:?}"),
         };
         Err(self.last_error.as_ref().map_or_else(|| format!("{address}: {cause}"), ToString::to_string))
     }
@@ -133,7 +134,8 @@ impl Prober {
     }
 }
 
-/// Sleeps in steps, so that a time in which this process did not run counts little: the response may be waiting to be read.
+/// Sleeps in steps, so that a time in which this process did not run counts little: the response may be
+/// waiting to be read.
 async fn until_response_limit(links: &Links, id: BrokerId) {
     const STEPS: u32 = 8;
     for _ in 0..STEPS {

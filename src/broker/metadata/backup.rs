@@ -1,5 +1,6 @@
-//! Keeps a backup of the cluster's metadata in the first log directory, so that a cluster whose etcd is lost can be rebuilt
-//! (`ketcd meta restore`, `ketcd adopt`). Earlier states are kept too, because a mistake reaches the backup within seconds.
+//! Keeps a backup of the cluster's metadata in the first log directory, so that a cluster whose etcd is lost
+//! can be rebuilt (`ketcd meta restore`, `ketcd adopt`). Earlier states are kept too, because a mistake
+//! reaches the backup within seconds.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -21,14 +22,16 @@ use crate::context::BrokerContext;
 
 /// Shortest pause between two writes.
 const PAUSE: Duration = Duration::from_secs(1);
-/// The pause after changes were written is at least this many times as long as that took: after the loss of a broker with many partitions, the
-/// elections need the processor.
+/// The pause after changes were written is at least this many times as long as that took: after the loss of a
+/// broker with many partitions, the elections need the processor.
 const CHANGES_PAUSE_FACTOR: u32 = 10;
 /// Pause before the first write if there is a copy of the last run: the start needs the processor too.
 const FIRST_PAUSE: Duration = Duration::from_secs(5);
-/// The pause after the whole copy was written is at least this many times as long as that took. Until then, only the changes are written.
+/// The pause after the whole copy was written is at least this many times as long as that took. Until then,
+/// only the changes are written.
 const PAUSE_FACTOR: u32 = 100;
-/// That pause is also at least this long per topic: with 100,000 topics, the whole copy is written every 17 minutes.
+/// That pause is also at least this long per topic: with 100,000 topics, the whole copy is written every 17
+/// minutes.
 const PAUSE_PER_TOPIC: Duration = Duration::from_millis(10);
 /// Pause before a copy that failed is tried again, if nothing changes meanwhile.
 const RETRY: Duration = Duration::from_secs(60);
@@ -155,8 +158,9 @@ impl BackupFiles {
         Ok(())
     }
 
-    /// Writes the current state. The previous file is kept under its revision if it is newer or from another restore generation, as when an
-    /// operator has accepted an older etcd. It is kept under its time if the last state that was kept is an hour old.
+    /// Writes the current state. The previous file is kept under its revision if it is newer or from another
+    /// restore generation, as when an operator has accepted an older etcd. It is kept under its time if the
+    /// last state that was kept is an hour old.
     fn write_whole(&mut self, image: &Arc<ClusterImage>, now: Millis) -> io::Result<()> {
         let path = self.directory.join(FILE_NAME);
         let goes_back = |(generation, revision): (u32, i64)| {
@@ -207,8 +211,8 @@ fn time_in(name: &str) -> Option<Millis> {
     Millis::try_from(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
 }
 
-/// Those of the times `taken`, in ascending order, whose states are not needed. For each of [`AGES`], the newest state that has reached it is
-/// needed, and the oldest one that will replace it.
+/// Those of the times `taken`, in ascending order, whose states are not needed. For each of [`AGES`], the
+/// newest state that has reached it is needed, and the oldest one that will replace it.
 fn superfluous(taken: &[Millis], now: Millis) -> Vec<Millis> {
     let needed: BTreeSet<usize> = AGES
         .iter()

@@ -1,5 +1,5 @@
-//! Stores the address of this broker in etcd after each registration, so that DescribeCluster can list brokers whose session has ended
-//! (fenced brokers).
+//! Stores the address of this broker in etcd after each registration, so that DescribeCluster can list
+//! brokers whose session has ended (fenced brokers).
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Encoded responses to Metadata requests for all topics. Many clients ask for them again and again, and each describes every partition.
+//! Encoded responses to Metadata requests for all topics. Many clients ask for them again and again, and each
+//! describes every partition.
 
 use std::sync::{Arc, Weak};
 
@@ -32,7 +33,8 @@ pub struct CachedMetadata {
 pub struct MetadataResponseCache(Mutex<Vec<(Weak<ClusterImage>, ResponseKey, CachedMetadata)>>);
 
 impl MetadataResponseCache {
-    /// The response for this image and key. Calls `encode` on a cache miss; other callers wait for that instead of doing the same.
+    /// The response for this image and key. Calls `encode` on a cache miss; other callers wait for that
+    /// instead of doing the same.
     pub fn get<E>(
         &self,
         image: &Arc<ClusterImage>,

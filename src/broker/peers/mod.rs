@@ -55,7 +55,8 @@ impl Peers {
     /// Has the link probed for as long as a response is late.
     async fn until_link_breaks(&self, to: BrokerId) -> ClientError {
         let links = &self.cx.links;
-        // A link that is known to be broken may still carry this request, so only a new failure ends the wait.
+        // A link that is known to be broken may still carry this request, so only a new failure ends the
+        // wait.
         let sent_at = self.cx.clock.elapsed();
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
@@ -90,7 +91,8 @@ impl Peers {
         self.cx.image().brokers.keys().copied().filter(|id| *id != self.cx.id()).collect()
     }
 
-    /// Reads a list that every other registered broker reports. A version that lacks the report has an empty one.
+    /// Reads a list that every other registered broker reports. A version that lacks the report has an empty
+    /// one.
     pub(super) async fn lists_of_others<T: DeserializeOwned>(
         &self,
         report: &Report<Vec<T>>,
@@ -143,8 +145,8 @@ impl<R: Request<Response: Send> + Sync> BrokerRequest for AtLatestVersion<R> {
     }
 }
 
-/// As [`AtLatestVersion`], for a request that makes the other broker wait for its replicas. With slow replicas, each attempt would fail
-/// within [`RESPONSE_TIMEOUT`].
+/// As [`AtLatestVersion`], for a request that makes the other broker wait for its replicas. With slow
+/// replicas, each attempt would fail within [`RESPONSE_TIMEOUT`].
 pub(super) struct ReplicatedWrite<R> {
     pub request: R,
     /// How long that broker waits.

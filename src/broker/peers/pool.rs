@@ -15,13 +15,15 @@ use super::{BrokerRequest, RESPONSE_TIMEOUT};
 
 /// A connection that was unused for this long is closed at a later request.
 const IDLE_MAX: Duration = Duration::from_secs(300);
-/// A pool opens this many connections at once. A login takes much longer than most requests, so the rest of a burst finds idle ones.
+/// A pool opens this many connections at once. A login takes much longer than most requests, so the rest of a
+/// burst finds idle ones.
 const CONNECTS_MAX: usize = 2;
 
 /// One registration of a broker. The next one may have another address.
 pub(super) type Registered = (BrokerId, BrokerEpoch);
 
-/// A connection is used only on the runtime that polls its socket: the thread of another one may be blocked by a disk.
+/// A connection is used only on the runtime that polls its socket: the thread of another one may be blocked
+/// by a disk.
 #[derive(Default)]
 pub(super) struct ConnectionPools(Mutex<Pools>);
 

@@ -51,7 +51,8 @@ impl Failures {
         self.partitions.keys().copied().collect()
     }
 
-    /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its partitions.
+    /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its
+    /// partitions.
     pub fn lasting(&self, time: Duration) -> Vec<LastingFailure> {
         let lasts = |failure: &LastingFailure| failure.since.elapsed() >= time;
         if let Some(connection) = &self.connection

@@ -1,6 +1,7 @@
 //! The changes of partitions that wait for the two workers of a shard, and the failures that those report.
 //!
-//! A partition has one worker at a time. It begins at the live one, and only the worker that has it passes it on.
+//! A partition has one worker at a time. It begins at the live one, and only the worker that has it passes it
+//! on.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

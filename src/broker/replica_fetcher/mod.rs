@@ -1,11 +1,13 @@
 //! Fetchers copy the logs of leaders to the replicas of this broker (Kafka's `ReplicaFetcherManager`).
 //!
-//! The partitions of each leader are divided into `num.replica.fetchers` shards, and a shard has a [`worker`] of each [`WorkerKind`].
-//! Each has one connection, one fetch session ([`session`]) and one long poll that a change interrupts. [`response`] applies a response to a
-//! partition, and the [`Partition`] decides what is allowed in a leader epoch.
+//! The partitions of each leader are divided into `num.replica.fetchers` shards, and a shard has a [`worker`]
+//! of each [`WorkerKind`]. Each has one connection, one fetch session ([`session`]) and one long poll that a
+//! change interrupts. [`response`] applies a response to a partition, and the [`Partition`] decides what is
+//! allowed in a leader epoch.
 //!
-//! Reconciliation sets the leaders to follow ([`Fetchers::follow`], [`Fetchers::forget`]) and the addresses of brokers
-//! ([`Fetchers::set_brokers`]). A partition whose role has ended refuses everything that belongs to an earlier epoch.
+//! Reconciliation sets the leaders to follow ([`Fetchers::follow`], [`Fetchers::forget`]) and the addresses
+//! of brokers ([`Fetchers::set_brokers`]). A partition whose role has ended refuses everything that belongs
+//! to an earlier epoch.
 
 mod failures;
 mod inbox;
@@ -54,11 +56,13 @@ struct FetcherContext {
     security: Arc<ClientSecurity>,
     links: Arc<Links>,
     me: BrokerId,
-    /// The current broker epoch of this broker. Every fetch contains it: positions of an earlier process do not count.
+    /// The current broker epoch of this broker. Every fetch contains it: positions of an earlier process do
+    /// not count.
     epoch: AtomicI64,
     /// Replicas that are not fetched again until a restart, because their leaders lack committed records.
     stopped: Mutex<HashSet<PartitionId>>,
-    /// Limits the fetches of partitions with [`Followed::is_throttled`]. One response may exceed the rate; the next fetch waits.
+    /// Limits the fetches of partitions with [`Followed::is_throttled`]. One response may exceed the rate;
+    /// the next fetch waits.
     throttle: SharedThrottle,
     /// The throttle's clock begins here.
     started: Instant,
@@ -90,7 +94,8 @@ struct Followed {
     epoch: LeaderEpoch,
     /// The partition record lists this broker in the ISR.
     in_sync: bool,
-    /// It is copied at `follower.replication.throttled.rate`: it is not in sync, and a reassignment adds it or its topic lists it.
+    /// It is copied at `follower.replication.throttled.rate`: it is not in sync, and a reassignment adds it
+    /// or its topic lists it.
     is_throttled: bool,
     /// The workers keep this up to date, so comparisons leave it out.
     progress: Progress,
@@ -133,7 +138,8 @@ impl Fetchers {
         Self { shared: Arc::new(shared), state: Mutex::default() }
     }
 
-    /// Applies the addresses of all brokers, and the broker epoch of this one. Cost without changes: one comparison for each broker.
+    /// Applies the addresses of all brokers, and the broker epoch of this one. Cost without changes: one
+    /// comparison for each broker.
     pub fn set_brokers(&self, image: &ClusterImage, me: ReplicaEntry) {
         self.shared.epoch.store(me.epoch.get(), Ordering::Release);
         let listener = self.shared.config.inter_broker_listener.as_deref();
@@ -148,7 +154,8 @@ impl Fetchers {
             return;
         }
         for (shard, inbox) in &state.workers {
-            // A broker that is offline may return before its new address is known: keep the old one until then.
+            // A broker that is offline may return before its new address is known: keep the old one until
+            // then.
             if let Some(address) = addresses.get(&shard.leader) {
                 inbox.set_address(Some(Arc::clone(address)));
             }
@@ -161,7 +168,8 @@ impl Fetchers {
         self.shared.throttle.set_rate(bytes_per_second);
     }
 
-    /// Applies the leader that `partition` follows now. `record` is the state that the partition has applied. Cheap if nothing changed.
+    /// Applies the leader that `partition` follows now. `record` is the state that the partition has applied.
+    /// Cheap if nothing changed.
     pub fn follow(&self, partition: &Arc<Partition>, record: &PartitionImage) {
         let index = partition.name().partition;
         let key = (partition.topic_id(), index);
@@ -242,8 +250,8 @@ impl Fetchers {
         self.state.lock().workers.values().flat_map(|inbox| inbox.lasting_failures(time)).collect()
     }
 
-    /// Continues all fetches on new threads, because the present ones may be blocked on a disk that hangs. A blocked worker ends when it
-    /// continues; the partitions refuse what is outdated by then.
+    /// Continues all fetches on new threads, because the present ones may be blocked on a disk that hangs. A
+    /// blocked worker ends when it continues; the partitions refuse what is outdated by then.
     pub fn restart(&self) {
         let mut state = self.state.lock();
         std::mem::take(&mut state.runtimes).into_values().for_each(Runtime::shutdown_background);
@@ -289,8 +297,8 @@ fn start_runtime(kind: WorkerKind, fetchers: usize) -> Runtime {
         .expect("threads can be started")
 }
 
-/// Returns the shard of a partition: always the same one. A leader has every n-th partition of a topic, so a remainder would leave shards
-/// empty. Fibonacci hashing spreads them for any n.
+/// Returns the shard of a partition: always the same one. A leader has every n-th partition of a topic, so a
+/// remainder would leave shards empty. Fibonacci hashing spreads them for any n.
 fn shard_of((topic, partition): PartitionId, fetchers: usize) -> usize {
     let (high, low) = topic.uuid().as_u64_pair();
     let hash =

@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-/// A replica that has reached the high watermark gets this time to join the ISR. Each change of the worker sets it back a little.
+/// A replica that has reached the high watermark gets this time to join the ISR. Each change of the worker
+/// sets it back a little.
 const TIME_TO_JOIN: Duration = Duration::from_secs(5);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]

@@ -1,4 +1,5 @@
-//! Applies the leader's fetch response for one partition: appends, truncates, restarts the log, or reports why the partition must wait.
+//! Applies the leader's fetch response for one partition: appends, truncates, restarts the log, or reports
+//! why the partition must wait.
 
 use std::sync::Arc;
 
@@ -15,7 +16,8 @@ use ketcd_replication::{Partition, PartitionError};
 /// Why a partition cannot continue immediately.
 #[derive(Debug, thiserror::Error)]
 pub enum FetchFailure {
-    /// The leader returned an error. Usually the leader or this broker does not know the newest leader epoch yet.
+    /// The leader returned an error. Usually the leader or this broker does not know the newest leader epoch
+    /// yet.
     #[error("the leader returned {0}")]
     Refused(ErrorCode),
     /// The partition or the log of this broker returned an error.
@@ -24,13 +26,15 @@ pub enum FetchFailure {
     #[error("invalid response from the leader: {0}")]
     InvalidResponse(&'static str),
     #[error(
-        "the leader has removed tombstones or transaction markers that this replica may lack: it fetches the affected records again"
+        "the leader has removed tombstones or transaction markers that this replica may lack: it fetches the \
+         affected records again"
     )]
     MissedRemovals,
     /// The leader lacks records that were committed.
     #[error(
-        "the leader of epoch {epoch} has the log end at {to}, below the high watermark {high_watermark} known here, \
-         though this replica is in sync and no unclean election is recorded: the replica is stopped"
+        "the leader of epoch {epoch} has the log end at {to}, below the high watermark {high_watermark} \
+         known here, though this replica is in sync and no unclean election is recorded: the replica is \
+         stopped"
     )]
     CommittedDataMissing {
         /// The leader's epoch.
@@ -71,7 +75,8 @@ pub struct FollowerState {
     pub in_sync: bool,
 }
 
-/// Applies the leader's response for one partition. The partition refuses responses that belong to another leader epoch.
+/// Applies the leader's response for one partition. The partition refuses responses that belong to another
+/// leader epoch.
 pub fn apply(
     partition: &Arc<Partition>,
     follower_state: FollowerState,
@@ -135,17 +140,18 @@ pub fn apply(
     })
 }
 
-/// Whether a log ends where its leader's begins, and must not simply continue there. After a missed election it may have diverged, and the
-/// leader lacks the epochs that would show that. A tiered leader may also lack the marker of a transaction (rule R6), which would then stay
-/// open.
+/// Whether a log ends where its leader's begins, and must not simply continue there. After a missed election
+/// it may have diverged, and the leader lacks the epochs that would show that. A tiered leader may also lack
+/// the marker of a transaction (rule R6), which would then stay open.
 fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
     let log = partition.log();
     let is_undecided = log.last_stable_offset() < leader_start && partition.tier().is_some();
     log.log_end_offset() == leader_start && (is_undecided || partition.missed_election().is_some())
 }
 
-/// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction removes offsets, and only below the
-/// high watermark. A base offset must then be wrong, which no checksum covers (rule F5).
+/// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction
+/// removes offsets, and only below the high watermark. A base offset must then be wrong, which no checksum
+/// covers (rule F5).
 fn leaves_out_uncommitted(records: &Bytes, end: Offset, high_watermark: Offset) -> bool {
     let mut next = end.get();
     // The log refuses bytes that cannot be split.
@@ -188,15 +194,16 @@ fn diverged(
     truncate(partition, follower_state, cut.to)
 }
 
-/// Whether the leader epoch changes at `offset`. At the end of the log that is an epoch without records, which a truncation removes.
+/// Whether the leader epoch changes at `offset`. At the end of the log that is an epoch without records,
+/// which a truncation removes.
 fn epoch_begins_at(log: &Log, offset: Offset) -> bool {
     let previous = offset.get().checked_sub(1).and_then(Offset::new);
     log.epoch_of(offset) != previous.and_then(|previous| log.epoch_of(previous))
 }
 
-/// Truncates the log, but no committed records (rule F3): an in-sync replica has no record below its high watermark that the leader lacks.
-/// A replica that is not in sync may have been skipped by an unclean election, or by a leader that lost its data: its records are set
-/// aside.
+/// Truncates the log, but no committed records (rule F3): an in-sync replica has no record below its high
+/// watermark that the leader lacks. A replica that is not in sync may have been skipped by an unclean
+/// election, or by a leader that lost its data: its records are set aside.
 fn truncate(partition: &Arc<Partition>, follower_state: FollowerState, to: Offset) -> ResponseApplied {
     let high_watermark = partition.log().high_watermark();
     let epoch = follower_state.epoch;
@@ -230,7 +237,8 @@ fn truncate(partition: &Arc<Partition>, follower_state: FollowerState, to: Offse
 /// Empties the log, which then begins at `at`. A tiered one gets the state of its producers from the bucket.
 fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> ResponseApplied {
     if let Some(election) = partition.missed_election() {
-        // No epoch shows whether the leader had the same records at these offsets (rule F3). The next response restarts the empty log.
+        // No epoch shows whether the leader had the same records at these offsets (rule F3). The next
+        // response restarts the empty log.
         let records = Diverged::MaybeAcknowledged { election };
         return partition
             .follow(epoch, |log| log.truncate_diverged(log.log_start_offset(), records))
@@ -257,7 +265,8 @@ fn restart(partition: &Arc<Partition>, epoch: LeaderEpoch, at: Offset) -> Respon
     }))
 }
 
-/// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end offset as high watermark.
+/// Handles OFFSET_OUT_OF_RANGE (rule F8). A ketcd leader sends its log start offset with it, and its log end
+/// offset as high watermark.
 fn out_of_range(
     partition: &Arc<Partition>,
     follower_state: FollowerState,

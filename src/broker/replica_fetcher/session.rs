@@ -1,8 +1,8 @@
-//! The follower's side of a fetch session (KIP-227; Kafka's `FetchSessionHandler`): the first request names every partition, later ones
-//! only changes. Pure.
+//! The follower's side of a fetch session (KIP-227; Kafka's `FetchSessionHandler`): the first request names
+//! every partition, later ones only changes. Pure.
 //!
-//! A request may be sent before the response to an earlier one arrives. Each partition therefore stores the number of the first request
-//! with its current position: responses to earlier requests do not apply to it.
+//! A request may be sent before the response to an earlier one arrives. Each partition therefore stores the
+//! number of the first request with its current position: responses to earlier requests do not apply to it.
 
 use std::collections::BTreeSet;
 
@@ -51,8 +51,8 @@ impl Session {
         self.partitions.is_empty()
     }
 
-    /// Whether the next request contains changes, and the leader would accept it as the next one of the session. It may then be sent before
-    /// the last response arrives.
+    /// Whether the next request contains changes, and the leader would accept it as the next one of the
+    /// session. It may then be sent before the last response arrives.
     pub fn may_interrupt(&self) -> bool {
         self.epoch > 0 && self.has_changes()
     }
@@ -61,7 +61,8 @@ impl Session {
         !self.changed.is_empty() || !self.forgotten.is_empty()
     }
 
-    /// Whether no request was sent yet. Changes after the first request must wait until the leader has assigned an id.
+    /// Whether no request was sent yet. Changes after the first request must wait until the leader has
+    /// assigned an id.
     pub const fn is_new(&self) -> bool {
         self.sent == 0
     }
@@ -119,8 +120,8 @@ impl Session {
         request
     }
 
-    /// Records the response to the oldest pending request, without a session error and with the session id `id`. The id is 0 if the leader
-    /// keeps no session: then every request names all partitions.
+    /// Records the response to the oldest pending request, without a session error and with the session id
+    /// `id`. The id is 0 if the leader keeps no session: then every request names all partitions.
     pub fn respond(&mut self, id: i32) {
         if self.epoch == 0 && id > 0 {
             self.epoch = 1;
@@ -129,8 +130,8 @@ impl Session {
         self.responses += 1;
     }
 
-    /// Returns the position of a partition in the request that was answered last. `None` if the request did not contain it, or if it has
-    /// changed since.
+    /// Returns the position of a partition in the request that was answered last. `None` if the request did
+    /// not contain it, or if it has changed since.
     pub fn asked(&self, key: PartitionId) -> Option<FetchPartition> {
         let number = self.responses.checked_sub(1)?;
         let partition = self.partitions.get(&key)?;

@@ -1,4 +1,5 @@
-//! What a broker reports about itself: its version, its clients' traffic in the last ten minutes, and the nodes that it knows.
+//! What a broker reports about itself: its version, its clients' traffic in the last ten minutes, and the
+//! nodes that it knows.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;

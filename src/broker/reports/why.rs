@@ -1,5 +1,6 @@
-//! The state of a partition for `ketcd why`: its leader, the replicas in sync and whether their data is intact, and who changed it last and
-//! why. Pure: the command reads image and audit trail from etcd, or asks a broker for the report.
+//! The state of a partition for `ketcd why`: its leader, the replicas in sync and whether their data is
+//! intact, and who changed it last and why. Pure: the command reads image and audit trail from etcd, or asks
+//! a broker for the report.
 
 use jiff::Timestamp;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Millis};
@@ -99,7 +100,8 @@ fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> Replic
     }
 }
 
-/// Whether the audit entry is about the topic or this partition. Other names, of users for example, may be any text.
+/// Whether the audit entry is about the topic or this partition. Other names, of users for example, may be
+/// any text.
 pub fn is_about(entry: &AuditValue, topic: &str, partition: i32) -> bool {
     if let Some(moves) = entry.what.strip_prefix("reassigned ") {
         return moves.split(' ').any(|word| word == format!("{topic}-{partition}"));

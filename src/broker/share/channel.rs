@@ -1,7 +1,8 @@
 //! Sends partition requests to the share coordinators of other brokers, in batches and over few connections.
 //!
-//! One request carries the partitions of one API and one group. While it is under way, the next ones of that kind and group collect in a
-//! queue. Retries have their own queues and connections: a state partition that does not respond delays the others only once.
+//! One request carries the partitions of one API and one group. While it is under way, the next ones of that
+//! kind and group collect in a queue. Retries have their own queues and connections: a state partition that
+//! does not respond delays the others only once.
 
 use std::any::Any;
 use std::collections::{BTreeMap, BTreeSet};

@@ -1,6 +1,8 @@
-//! Writes the records that a share group cannot process to its dead-letter topic, in the form of Apache Kafka (KIP-1191).
+//! Writes the records that a share group cannot process to its dead-letter topic, in the form of Apache Kafka
+//! (KIP-1191).
 //!
-//! A record is finished only after all in-sync replicas of that topic have its dead letter (rule G4). So after a failure it may have two.
+//! A record is finished only after all in-sync replicas of that topic have its dead letter (rule G4). So
+//! after a failure it may have two.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -39,7 +41,8 @@ const TIMEOUT: Duration = Duration::from_millis(TIMEOUT_MS as u64);
 const ENABLES_TOPIC: &str = "errors.deadletterqueue.group.enable";
 
 impl ShareGroups {
-    /// Writes the first dead letters of a share partition. Returns the pause before the next attempt, if that has failed.
+    /// Writes the first dead letters of a share partition. Returns the pause before the next attempt, if that
+    /// has failed.
     pub(super) async fn write_dead_letters(&self, source: &LeaderPartition) -> Option<Duration> {
         let slot = &source.slot;
         let image = self.cx.image();

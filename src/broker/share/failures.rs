@@ -98,7 +98,8 @@ impl ShareGroups {
         let problem = Message {
             fact: &format!("dead letters of {named} cannot be written: {first_cause}"),
             consequence: "their records wait, and are tried again",
-            repair: "remove the cause. To give the records up, unset errors.deadletterqueue.topic.name of the group",
+            repair: "remove the cause. To give the records up, unset errors.deadletterqueue.topic.name of \
+                the group",
         }
         .of(ProblemKind::DeadLettersNotWritten, count);
         Some(problem)
@@ -110,8 +111,8 @@ impl ShareGroups {
         let problem = Message {
             fact: &format!("{STATE_TOPIC} has lost the state of {named}"),
             consequence: "such a partition delivers nothing",
-            repair: "stop the group's members. Then run `ketcd group seek GROUP --topic TOPIC --partition N --to-earliest`, or with \
-                     another position",
+            repair: "stop the group's members. Then run `ketcd group seek GROUP --topic TOPIC --partition N \
+                --to-earliest`, or with another position",
         }
         .of(ProblemKind::ShareStateLost, lost.len());
         Some(problem)

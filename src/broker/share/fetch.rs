@@ -1,7 +1,8 @@
 //! The fetch of a share session: it acquires records in its partitions, and waits if there are none.
 //!
-//! It checks only the partitions in the session's watch, in their order there. One that had records goes to the end, so none starves; one
-//! that had none leaves the watch until it changes, so idle partitions cost nothing.
+//! It checks only the partitions in the session's watch, in their order there. One that had records goes to
+//! the end, so none starves; one that had none leaves the watch until it changes, so idle partitions cost
+//! nothing.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -37,7 +38,8 @@ struct Found {
 }
 
 impl Fetch<'_> {
-    /// Ends with the first records, or with an error that is new to the member: it would fetch again immediately after an old one.
+    /// Ends with the first records, or with an error that is new to the member: it would fetch again
+    /// immediately after an old one.
     pub async fn run(self, responses: &mut PartitionResponses) {
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();
@@ -146,7 +148,8 @@ impl Fetch<'_> {
                 watch.mark_first(&held.watch_key());
             }
 
-            // The locks of the acquired records expire while the disk is read. The next fetch begins with the partitions that are left.
+            // The locks of the acquired records expire while the disk is read. The next fetch begins with the
+            // partitions that are left.
             if is_complete || (disk_wait.is_over() && !found.records.is_empty()) {
                 break;
             }
@@ -189,7 +192,8 @@ fn add_errors(
     mut errors: Vec<(Arc<CachedPartition>, FetchError)>,
     responses: &mut PartitionResponses,
 ) {
-    // Beside records, a partition that is not ready is only silent: after an error the client asks for metadata.
+    // Beside records, a partition that is not ready is only silent: after an error the client asks for
+    // metadata.
     if responses.records == 0 {
         errors.extend(not_ready.into_iter().map(|held| (held, NO_STATE.into())));
     }

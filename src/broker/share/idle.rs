@@ -1,7 +1,7 @@
 //! Makes leaders load share partitions that no member fetches, because a group may have scaled to zero.
 //!
-//! Only a load compares the stored state with the log, and writes the dead letters that wait. Without one, the lag could stay 0 after an
-//! unclean election, and no member would be started.
+//! Only a load compares the stored state with the log, and writes the dead letters that wait. Without one,
+//! the lag could stay 0 after an unclean election, and no member would be started.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,7 +1,8 @@
 //! A share partition in the memory of its leader: how it is changed and stored.
 //!
-//! Memory is ahead of the share coordinator. One task writes the newest state until that has succeeded, so acknowledgements of many members
-//! share a write. If the coordinator refuses it, the share partition is dropped with all its locks, and the next request loads it again.
+//! Memory is ahead of the share coordinator. One task writes the newest state until that has succeeded, so
+//! acknowledgements of many members share a write. If the coordinator refuses it, the share partition is
+//! dropped with all its locks, and the next request loads it again.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -29,8 +30,8 @@ use super::slot::{CHECK_INTERVAL, Slot};
 use super::state::is_retriable;
 use crate::context::partitions::PartitionId;
 
-/// The error for a share partition whose state is not loaded or not stored. Clients try again after it; Kafka's Java client throws an
-/// exception at COORDINATOR_NOT_AVAILABLE.
+/// The error for a share partition whose state is not loaded or not stored. Clients try again after it;
+/// Kafka's Java client throws an exception at COORDINATOR_NOT_AVAILABLE.
 pub(super) const NO_STATE: ErrorCode = ErrorCode::NotLeaderOrFollower;
 
 /// A partition that this broker leads, with its share partition.
@@ -47,7 +48,8 @@ pub(super) struct Loaded {
     core: Mutex<SharePartition>,
     /// The version that the coordinator has.
     stored: AtomicU64,
-    /// The last version whose write has failed or taken too long. No records are delivered until it is stored.
+    /// The last version whose write has failed or taken too long. No records are delivered until it is
+    /// stored.
     late: AtomicU64,
     is_dropped: AtomicBool,
     /// No lock or pause ends before this time. It changes only while `core` is locked.
@@ -139,7 +141,8 @@ impl PendingWrites<'_> {
         result
     }
 
-    /// Waits until the changes are stored (rule G4), as long as the request may. Returns the partitions whose changes are not.
+    /// Waits until the changes are stored (rule G4), as long as the request may. Returns the partitions whose
+    /// changes are not.
     pub async fn wait_until_stored(self, time: RequestTimes) -> Vec<PartitionId> {
         let mut not_stored = Vec::new();
         for (id, (LeaderPartition { slot, loaded, .. }, version)) in self.changed {
@@ -147,7 +150,8 @@ impl PendingWrites<'_> {
             slot.until(time, has_ended, || loaded.is_late()).await;
 
             loaded.late.fetch_max(version, SeqCst);
-            // A dropped one counts even if the write has succeeded: its successor may have been loaded before that.
+            // A dropped one counts even if the write has succeeded: its successor may have been loaded before
+            // that.
             if loaded.stored.load(SeqCst) < version || loaded.is_dropped() {
                 not_stored.push(id);
             }
@@ -175,7 +179,8 @@ impl ShareGroups {
         PendingWrites { share_groups: self, step, changed: BTreeMap::new() }
     }
 
-    /// Lets the locks expire and takes a step. Also returns the version if it is new: that is then being stored.
+    /// Lets the locks expire and takes a step. Also returns the version if it is new: that is then being
+    /// stored.
     pub(super) fn change<T>(
         &self,
         source: &LeaderPartition,
@@ -224,7 +229,8 @@ impl ShareGroups {
                 first_offset = first.start,
                 records,
                 kept_back,
-                "records were rejected or reached the limit of deliveries, and are given up: the group has no dead-letter topic"
+                "records were rejected or reached the limit of deliveries, and are given up: the group has \
+                 no dead-letter topic"
             );
         }
     }

@@ -1,5 +1,5 @@
-//! Finds share partitions whose state was lost, as in an unclean election of `__share_group_state`. They deliver nothing and have no lag.
-//! Only an operator knows where the group should go on.
+//! Finds share partitions whose state was lost, as in an unclean election of `__share_group_state`. They
+//! deliver nothing and have no lag. Only an operator knows where the group should go on.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,7 +24,8 @@ struct CheckedState {
     groups: BTreeMap<Name, Arc<Partitions>>,
 }
 
-/// Checks the groups that this broker coordinates when they or the leaders of the states have changed, and until nothing is missing.
+/// Checks the groups that this broker coordinates when they or the leaders of the states have changed, and
+/// until nothing is missing.
 pub async fn run(share_groups: Arc<ShareGroups>, stop: CancellationToken) {
     let mut last_complete = None;
     let mut suspected = Vec::new();

@@ -60,7 +60,8 @@ impl AcquireRequest {
         !self.acquisition.is_complete() && (fits || (self.needs_one_batch && self.size_bytes == 0))
     }
 
-    /// Acquires from whole batches that were read at `from`. Returns the offset after them; `None` if there is no room for all.
+    /// Acquires from whole batches that were read at `from`. Returns the offset after them; `None` if there
+    /// is no room for all.
     fn take_chunk(
         &mut self,
         core: &mut SharePartition,

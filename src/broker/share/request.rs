@@ -1,4 +1,5 @@
-//! One ShareFetch or ShareAcknowledge: it enters its session, applies its acknowledgements, and goes on to fetch.
+//! One ShareFetch or ShareAcknowledge: it enters its session, applies its acknowledgements, and goes on to
+//! fetch.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -77,7 +78,8 @@ pub(super) struct RequestTimes {
 }
 
 impl RequestTimes {
-    /// The end of a wait for a load or a write. Unless that `has_failed`, a request that may hardly wait still gets [`GRACE`].
+    /// The end of a wait for a load or a write. Unless that `has_failed`, a request that may hardly wait
+    /// still gets [`GRACE`].
     pub fn until(self, has_failed: bool) -> Instant {
         if has_failed { self.deadline } else { self.deadline.max(self.began + GRACE) }
     }

@@ -1,7 +1,8 @@
-//! Share sessions: the partitions that one member of a group fetches from this broker. A session holds the member's locks.
+//! Share sessions: the partitions that one member of a group fetches from this broker. A session holds the
+//! member's locks.
 //!
-//! It ends with its last request or its connection, or when the member opens another one. Its records are then released. A share partition
-//! stays in memory as long as a session holds it.
+//! It ends with its last request or its connection, or when the member opens another one. Its records are
+//! then released. A share partition stays in memory as long as a session holds it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::atomic::{AtomicI16, AtomicU64, Ordering};
@@ -73,7 +74,8 @@ struct State {
     partitions: BTreeMap<PartitionId, Arc<CachedPartition>>,
     /// These are not fetched, and stay as long as the session has locks in them.
     forgotten: BTreeSet<PartitionId>,
-    /// When all partitions are checked again, for what no watch reports: retention, settings, and an operator's change of the state.
+    /// When all partitions are checked again, for what no watch reports: retention, settings, and an
+    /// operator's change of the state.
     all_due: Option<Instant>,
 }
 
@@ -114,7 +116,8 @@ impl Session {
 /// A partition in a session.
 pub(super) struct CachedPartition {
     pub slot: Arc<Slot>,
-    /// When the member began to fetch it. The share partition must have been compared with the stored one since.
+    /// When the member began to fetch it. The share partition must have been compared with the stored one
+    /// since.
     pub since: Duration,
     last_error: AtomicI16,
 }
@@ -203,8 +206,8 @@ impl Table {
         }
     }
 
-    /// Adds the partitions that a request names to a session, and lets it forget others. If the request `fetches` at a time, the added ones
-    /// are fetched from then on.
+    /// Adds the partitions that a request names to a session, and lets it forget others. If the request
+    /// `fetches` at a time, the added ones are fetched from then on.
     fn change(&mut self, session: &Session, request: &ShareFetch, fetches: Option<Duration>) {
         let State { epoch, partitions, forgotten, .. } = &mut *session.state.lock();
         *epoch = epoch.checked_add(1).unwrap_or(1);
@@ -249,8 +252,8 @@ impl ShareGroups {
         self.sessions.table.lock().sessions.len()
     }
 
-    /// Enters a request into its session, and returns that. Sessions that end are added to `ended`: the caller releases their
-    /// records.
+    /// Enters a request into its session, and returns that. Sessions that end are added to `ended`: the
+    /// caller releases their records.
     pub(super) fn enter_share_session(
         &self,
         asked: &ShareRequest<'_>,

@@ -27,7 +27,8 @@ use crate::errors::ApiError;
 use crate::fetch::FetchError;
 use crate::fetch::look_up::find;
 
-/// How often a share partition in use is compared with its stored state. The leader is not told when a group is deleted.
+/// How often a share partition in use is compared with its stored state. The leader is not told when a group
+/// is deleted.
 pub(super) const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// Pause before asking again for a partition in which the group has no state.
 const NO_STATE_PAUSE: Duration = Duration::from_millis(500);
@@ -78,7 +79,8 @@ impl Slot {
         self.watches.role_changed();
     }
 
-    /// Repeats `check` after each load and write, until it returns a value or the request may not wait any longer.
+    /// Repeats `check` after each load and write, until it returns a value or the request may not wait any
+    /// longer.
     pub async fn until<T>(
         &self,
         time: RequestTimes,
@@ -96,7 +98,8 @@ impl Slot {
 }
 
 impl ShareGroups {
-    /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which this call starts.
+    /// The partition, if this broker leads it, and its share partition. `None` until that is loaded, which
+    /// this call starts.
     pub(super) fn share_source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
         let slot = &held.slot;
         let partition = find(&self.cx, &held.watch_key())?;
@@ -108,7 +111,8 @@ impl ShareGroups {
         Ok(loaded.map(|loaded| LeaderPartition { partition, slot: Arc::clone(slot), loaded }))
     }
 
-    /// Starts to load a share partition that `is_missing`, or else to compare it with its stored state if that was not done recently.
+    /// Starts to load a share partition that `is_missing`, or else to compare it with its stored state if
+    /// that was not done recently.
     pub(super) fn load_if_due(&self, slot: &Arc<Slot>, partition: &Arc<Partition>, is_missing: bool) {
         let is_due = is_missing || self.cx.clock.elapsed() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
         if is_due
@@ -204,8 +208,8 @@ impl ShareGroups {
         Ok(())
     }
 
-    /// The offset up to which the log has the records that the stored state is about. It lacks some after an unclean election, a restore or
-    /// an undelete, and may have others of later leader epochs in their place.
+    /// The offset up to which the log has the records that the stored state is about. It lacks some after an
+    /// unclean election, a restore or an undelete, and may have others of later leader epochs in their place.
     async fn valid_end(
         &self,
         slot: &Slot,

@@ -20,7 +20,8 @@ use ketcd_replication::Partition;
 use super::ShareGroups;
 use super::channel::Channel;
 
-/// How long a request is repeated: long enough for a failover of the coordinator, and shorter than clients wait.
+/// How long a request is repeated: long enough for a failover of the coordinator, and shorter than clients
+/// wait.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
 /// Pause before a request is repeated. It doubles up to [`PAUSE_MAX`].
@@ -93,7 +94,8 @@ impl ShareGroups {
         }
     }
 
-    /// Sends each request to its coordinator, and again while there is none. The responses are in the order of the requests.
+    /// Sends each request to its coordinator, and again while there is none. The responses are in the order
+    /// of the requests.
     pub async fn ask_share_coordinators<Q: StateRequest>(
         &self,
         group: &Name,
@@ -114,7 +116,8 @@ impl ShareGroups {
     ///
     /// Errors: INVALID_REQUEST if the group has no state in the partition.
     pub async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
-        // A caller's own summary may be seconds old. After a seek, the read would store its outdated leader epoch.
+        // A caller's own summary may be seconds old. After a seek, the read would store its outdated leader
+        // epoch.
         let summary = self.ask_with_retries(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
         let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
 
@@ -146,7 +149,8 @@ impl ShareGroups {
                 }
                 let outcomes = self.ask_share_coordinators(group, &requests).await;
 
-                // A load notes the leader epoch in which the offset was chosen, and ends what the leader did with the old state.
+                // A load notes the leader epoch in which the offset was chosen, and ends what the leader did
+                // with the old state.
                 let moved = requests.iter().filter(|(_, request)| request.start_offset != NO_START).map(
                     |(topic, request)| ShareKey { group: group.clone(), topic: *topic, index: request.index },
                 );

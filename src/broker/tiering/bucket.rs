@@ -1,5 +1,5 @@
-//! The bucket as a whole. Each broker checks once that it is the cluster's. The controller marks a new one, and empties the folders that
-//! topics have given up ([`tiers`]).
+//! The bucket as a whole. Each broker checks once that it is the cluster's. The controller marks a new one,
+//! and empties the folders that topics have given up ([`tiers`]).
 
 use std::time::Duration;
 
@@ -82,8 +82,8 @@ async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_writ
     noted.await.map_err(|_| TierError::NotMarked)
 }
 
-/// Deletes the objects of a topic's generations before `generation`. The work is done when a later call finds none: a leader may have been
-/// in the middle of an upload.
+/// Deletes the objects of a topic's generations before `generation`. The work is done when a later call finds
+/// none: a leader may have been in the middle of an upload.
 async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u32) -> TierResult {
     // A wrong bucket would look empty.
     store.check().await?;

@@ -17,7 +17,8 @@ use crate::context::health::LASTING;
 const INTERVAL: Duration = Duration::from_secs(1);
 /// A manifest with this many remote segments has about 5 MB.
 const REMOTE_SEGMENTS_MAX: usize = 50_000;
-/// Copying is behind when a sealed segment has waited for this many times `remote.storage.request.timeout.ms`, and a round.
+/// Copying is behind when a sealed segment has waited for this many times
+/// `remote.storage.request.timeout.ms`, and a round.
 const BEHIND_TIMEOUTS: u32 = 4;
 
 struct Led {
@@ -216,10 +217,13 @@ fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     let partitions = count_with_first(behind.len(), "partition", &behind.first()?.name);
 
     let problem = Message {
-        fact: &format!("the copying of {partitions} to the bucket is behind{}", oldest_uncopied(cx, behind.iter().copied())),
+        fact: &format!(
+            "the copying of {partitions} to the bucket is behind{}",
+            oldest_uncopied(cx, behind.iter().copied())
+        ),
         consequence: "the disks fill, and a restore would lack more records",
-        repair: "look for a slow object store, a low remote.log.manager.copy.max.bytes.per.second, replicas that are not in sync, or a \
-                 transaction that stays open",
+        repair: "look for a slow object store, a low remote.log.manager.copy.max.bytes.per.second, replicas \
+            that are not in sync, or a transaction that stays open",
     }
     .of(ProblemKind::RemoteCopyBehind, behind.len());
     Some(problem)

@@ -1,4 +1,5 @@
-//! Connects tiered partitions to the bucket. Its threads and tasks start only if the broker has a store, or holds a tiered topic.
+//! Connects tiered partitions to the bucket. Its threads and tasks start only if the broker has a store, or
+//! holds a tiered topic.
 
 mod bucket;
 mod health;
@@ -28,7 +29,8 @@ impl Tiering {
         Arc::new(Self { cx, storage: OnceLock::new() })
     }
 
-    /// Starts tiered storage at the first call. Without `remote.storage.url` all calls to the store fail, and health says why.
+    /// Starts tiered storage at the first call. Without `remote.storage.url` all calls to the store fail, and
+    /// health says why.
     pub fn storage(&self) -> &Arc<RemoteStorage> {
         self.storage.get_or_init(|| {
             let cx = Arc::clone(&self.cx);

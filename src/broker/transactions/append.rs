@@ -1,8 +1,9 @@
 //! Appends the batches of transactional producers.
 //!
-//! Before the first batch of a transaction in a partition, the coordinator must confirm that the partition belongs to the transaction (rule
-//! T2). Otherwise a batch that arrives after the end of its transaction would open one that never ends. Meanwhile later batches of the
-//! producer for this partition wait, so that they keep their order; other producers do not.
+//! Before the first batch of a transaction in a partition, the coordinator must confirm that the partition
+//! belongs to the transaction (rule T2). Otherwise a batch that arrives after the end of its transaction
+//! would open one that never ends. Meanwhile later batches of the producer for this partition wait, so that
+//! they keep their order; other producers do not.
 
 use std::sync::Arc;
 
@@ -46,8 +47,8 @@ const NOT_CONFIRMED: TransactionalAppendError =
 type TransactionalAppendResult = Result<AppendInfo, TransactionalAppendError>;
 
 impl Transactions {
-    /// Appends a batch of a transaction as [`Partition::append_as_leader`] does, after the coordinator's confirmation if it is the first
-    /// one.
+    /// Appends a batch of a transaction as [`Partition::append_as_leader`] does, after the coordinator's
+    /// confirmation if it is the first one.
     pub fn append_in_transaction(
         self: &Arc<Self>,
         partition: &Arc<Partition>,
@@ -94,7 +95,8 @@ impl Transactions {
         let is_checked =
             from.adds_partitions || self.coordinators.transaction.settings().partition_verification_enable;
         if guard.is_some() && is_checked {
-            // Checked first, because a partition that is added here and led elsewhere would need a marker for nothing.
+            // Checked first, because a partition that is added here and led elsewhere would need a marker for
+            // nothing.
             partition.check_leader(None)?;
 
             let mut partitions = Partitions::default();
@@ -109,8 +111,8 @@ impl Transactions {
 }
 
 impl TransactionalAppendError {
-    /// The code for a batch that was not added to its transaction (`ReplicaManager.handleProduceAppend`). Producers try again after
-    /// NOT_ENOUGH_REPLICAS.
+    /// The code for a batch that was not added to its transaction (`ReplicaManager.handleProduceAppend`).
+    /// Producers try again after NOT_ENOUGH_REPLICAS.
     pub fn code(&self) -> ErrorCode {
         match self {
             Self::Partition(error) => of_partition(error),

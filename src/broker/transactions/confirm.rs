@@ -1,7 +1,9 @@
-//! Asks the transaction coordinator, here or on another broker, to add partitions to a transaction or to confirm that it has them.
+//! Asks the transaction coordinator, here or on another broker, to add partitions to a transaction or to
+//! confirm that it has them.
 //!
-//! A transaction has one request under way, and the checks that gather meanwhile share the next one. Transactions share no request: the
-//! coordinator holds a check until the markers of the producer's last transaction are written, and others would wait for those too.
+//! A transaction has one request under way, and the checks that gather meanwhile share the next one.
+//! Transactions share no request: the coordinator holds a check until the markers of the producer's last
+//! transaction are written, and others would wait for those too.
 
 use std::collections::HashMap;
 use std::collections::hash_map::Entry;
@@ -109,7 +111,8 @@ impl Transactions {
     }
 }
 
-/// The coordinator accepts all partitions or none. If a single one may be the cause of a refusal, each check is repeated alone.
+/// The coordinator accepts all partitions or none. If a single one may be the cause of a refusal, each check
+/// is repeated alone.
 async fn send_together<F>(checks: Vec<Check>, ask: impl Fn(Partitions) -> F)
 where
     F: Future<Output = Result<(), ErrorCode>>,
@@ -149,7 +152,8 @@ mod tests {
 
     use super::*;
 
-    /// Checks three partitions. Each request with the second one gets `response`. Returns the results and the number of requests.
+    /// Checks three partitions. Each request with the second one gets `response`. Returns the results and the
+    /// number of requests.
     async fn check_three(response: Result<(), ErrorCode>) -> (Vec<Result<(), ErrorCode>>, usize) {
         let check = |index| {
             let mut partitions = Partitions::default();

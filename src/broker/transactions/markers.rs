@@ -27,7 +27,8 @@ use crate::peers::BrokerRequest;
 /// Pause before markers that could not be written are tried again. It doubles up to [`PAUSE_MAX`].
 const PAUSE: Duration = Duration::from_millis(10);
 const PAUSE_MAX: Duration = Duration::from_millis(500);
-/// How long a marker may wait for the replicas. After that it is written again, so a shorter time would never end with slow replicas.
+/// How long a marker may wait for the replicas. After that it is written again, so a shorter time would never
+/// end with slow replicas.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
 /// The version of WriteTxnMarkers that brokers send.
 const WRITE_TXN_MARKERS_VERSION: i16 = 2;
@@ -51,7 +52,8 @@ pub(crate) async fn write_all(transactions: Weak<Transactions>, task: WriteMarke
 }
 
 impl Transactions {
-    /// Writes the marker of a transaction to a partition that this broker leads, and waits until the replicas have it.
+    /// Writes the marker of a transaction to a partition that this broker leads, and waits until the replicas
+    /// have it.
     pub async fn write_marker(&self, topic: &str, index: i32, end: EndTransaction) -> Result<(), ApiError> {
         if topic == OFFSETS_TOPIC {
             // The coordinator applies the offsets of the transaction (rule T8).
@@ -69,7 +71,8 @@ impl Transactions {
         Ok(())
     }
 
-    /// Writes markers to these partitions, wherever their leaders are. Returns the partitions that still lack theirs.
+    /// Writes markers to these partitions, wherever their leaders are. Returns the partitions that still lack
+    /// theirs.
     async fn write_markers(&self, task: &WriteMarkers, partitions: &Partitions) -> Partitions {
         let image = self.cx.image();
         let mut missing = Partitions::default();

@@ -1,4 +1,5 @@
-//! `ketcd export-kraft`: the way back to Apache Kafka. Adds Kafka's metadata log to the data directories of a stopped cluster.
+//! `ketcd export-kraft`: the way back to Apache Kafka. Adds Kafka's metadata log to the data directories of a
+//! stopped cluster.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
@@ -27,11 +28,13 @@ Examples:
   ketcd export-kraft ./ketcd-data
   ketcd export-kraft /var/lib/ketcd --kafka 3.7
 
-Stop all brokers first, and name the directories of all of them. Then start Apache Kafka on the same directories, with the same \
-node.id. ketcd must not use them afterwards. Until Kafka has started, the command can be repeated, and must be if ketcd ran again: Kafka does \
-not start then, because __cluster_metadata-0 is a file.
+Stop all brokers first, and name the directories of all of them. Then start Apache Kafka on the same \
+directories, with the same node.id. ketcd must not use them afterwards. Until Kafka has started, the command \
+can be repeated, and must be if ketcd ran again: Kafka does not start then, because __cluster_metadata-0 is \
+a file.
 
-If the brokers are on several machines, copy the file ketcd-metadata from each of them to all, and run on each machine:
+If the brokers are on several machines, copy the file ketcd-metadata from each of them to all, and run on \
+each machine:
   ketcd export-kraft /var/lib/ketcd --metadata broker-1 --metadata broker-2 --metadata broker-3")]
 pub struct ExportArgs {
     /// Data directories of the stopped brokers
@@ -81,7 +84,8 @@ pub async fn run(args: ExportArgs) -> Outcome {
         let volume = Volume::open(directory.path()).map_err(failed)?;
         own_files(&volume, directory).map_err(failed)?;
         invalidate_segment_lists(&volume).map_err(failed)?;
-        // Removes an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran since then has left a file.
+        // Removes an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran
+        // since then has left a file.
         let is_file = read::is_file(&directory.path().join(KRAFT_DIRECTORY));
         let remove = if is_file { Volume::remove_file } else { Volume::remove_directory };
         remove(&volume, KRAFT_DIRECTORY).map_err(failed)?;

@@ -1,6 +1,8 @@
-//! Parts that meet in etcd instead of in files, as the pods of the chart do: `--wait` on each volume, and `--join` once.
+//! Parts that meet in etcd instead of in files, as the pods of the chart do: `--wait` on each volume, and
+//! `--join` once.
 //!
-//! The confirmation writes the cluster's metadata, with the incarnation of each part. Only then do the parts write their directories.
+//! The confirmation writes the cluster's metadata, with the incarnation of each part. Only then do the parts
+//! write their directories.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -196,7 +198,8 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
     parts.sort_by_key(|part| part.broker);
     parts.dedup_by_key(|part| part.incarnation);
 
-    let help = "each broker needs a running `ketcd adopt --wait`; in a pod, see why it has none: kubectl logs POD -c adopt";
+    let help = "each broker needs a running `ketcd adopt --wait`; in a pod, see why it has none: kubectl \
+        logs POD -c adopt";
     let joined = Joined::of(&parts).map_err(|error| error.at(prefix).help(help))?;
     if !joined.absent.is_empty() {
         let why = format!("these brokers have replicas, but no part yet: {}", words::list(&joined.absent));

@@ -1,6 +1,8 @@
-//! `ketcd adopt`: takes over the data directories of a stopped cluster of Apache Kafka, or of a ketcd cluster that lost its etcd.
+//! `ketcd adopt`: takes over the data directories of a stopped cluster of Apache Kafka, or of a ketcd cluster
+//! that lost its etcd.
 //!
-//! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the first file is written.
+//! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the
+//! first file is written.
 //!
 //! Read first: [`source`] (what is there), then [`plan`] (what is imported), then [`new_directory`].
 
@@ -39,26 +41,33 @@ Examples:
   # One of several machines, with a check of the settings:
   ketcd adopt /srv/kafka --data /srv/ketcd --part --kafka-config server.properties -c ketcd.toml
 
-Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want to adopt. \
-With --part, run this on each machine, and then once with the files ketcd-part that it has written. \
-To serve the data with an etcd of your own: ketcd meta copy --data NEW --etcd http://HOST:2379 --cluster NAME")]
+Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want \
+to adopt. With --part, run this on each machine, and then once with the files ketcd-part that it has \
+written. To serve the data with an etcd of your own: ketcd meta copy --data NEW --etcd http://HOST:2379 \
+--cluster NAME")]
 pub struct AdoptArgs {
     /// Data directories of the stopped brokers; or the files that --part has written
     #[arg(value_name = "DIR|FILE", required_unless_present_any = ["join", "remove_old", "check"])]
     directories: Vec<PathBuf>,
-    /// The new data directory, which must be empty or not exist; for several brokers it gets a directory node-ID for each
+    /// The new data directory, which must be empty or not exist; for several brokers it gets a directory
+    /// node-ID for each
     #[arg(long, value_name = "NEW", required_unless_present_any = ["join", "check"])]
     data: Option<PathBuf>,
     /// Do it; without this option, only the plan is printed
     #[arg(long)]
     yes: bool,
     /// Only compare the settings with --kafka-config, and try to read ZooKeeper; Kafka may still run
-    #[arg(long, requires = "kafka_config", conflicts_with_all = ["directories", "data", "yes", "part", "wait", "join", "remove_old"])]
+    #[arg(
+        long,
+        requires = "kafka_config",
+        conflicts_with_all = ["directories", "data", "yes", "part", "wait", "join", "remove_old"]
+    )]
     check: bool,
     /// Adopt only this machine's broker, and describe its logs in the file ketcd-part
     #[arg(long)]
     part: bool,
-    /// Like --part, but report the broker's logs to the etcd in ketcd's settings, and wait until --join --yes confirms the plan; DIR may also be the parent of Kafka's log directory
+    /// Like --part, but report the broker's logs to the etcd in ketcd's settings, and wait until --join --yes
+    /// confirms the plan; DIR may also be the parent of Kafka's log directory
     #[arg(long, requires = "kafka_config", conflicts_with_all = ["yes", "cluster"])]
     wait: bool,
     /// Print the plan for all brokers that wait because of --wait; with --yes, confirm it
@@ -67,7 +76,8 @@ pub struct AdoptArgs {
     /// Free disk space: delete Kafka's copies of the logs that were adopted into NEW
     #[arg(long, conflicts_with_all = ["directories", "part", "wait", "join"])]
     remove_old: bool,
-    /// Also read and check every record; otherwise brokers check them when they are read, and in the background
+    /// Also read and check every record; otherwise brokers check them when they are read, and in the
+    /// background
     #[arg(long)]
     verify: bool,
     /// Name of the new cluster (cluster.name); `ketcd dev` uses the default

@@ -1,4 +1,5 @@
-//! Writes the new directory. It is marked as unfinished until all is on the disk, so an interrupted adoption can be repeated.
+//! Writes the new directory. It is marked as unfinished until all is on the disk, so an interrupted adoption
+//! can be repeated.
 
 use std::io;
 use std::path::{Path, PathBuf};

@@ -1,5 +1,6 @@
-//! The adoption of a cluster whose brokers are on several machines: each machine takes over its own logs and describes them in a part. With
-//! the parts of all brokers, the replicas of each partition are compared as if all directories were here.
+//! The adoption of a cluster whose brokers are on several machines: each machine takes over its own logs and
+//! describes them in a part. With the parts of all brokers, the replicas of each partition are compared as if
+//! all directories were here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -139,7 +140,8 @@ pub fn write_file(plan: &Plan, data: &Path) -> Outcome {
 /// What to do after [`write_file`].
 pub fn next_step(data: &Path) -> String {
     format!(
-        "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt FILE... --data NEW --yes",
+        "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt FILE... \
+         --data NEW --yes",
         data.join(FILE_NAME).display()
     )
 }

@@ -29,8 +29,8 @@ pub struct Plan {
 }
 
 impl Plan {
-    /// Decides what is imported. Fails if the new directory cannot take it. With `is_part`, other brokers are taken over on their machines:
-    /// the metadata stays as it is.
+    /// Decides what is imported. Fails if the new directory cannot take it. With `is_part`, other brokers are
+    /// taken over on their machines: the metadata stays as it is.
     pub fn new(original: SourceCluster, data: &Path, is_part: bool) -> Outcome<Self> {
         check_unused(data)?;
         if is_part && original.brokers.len() != 1 {
@@ -97,7 +97,9 @@ impl Plan {
             // `ketcd dev` would delete records by its default retention.
             let own = if nodes == 1 { "" } else { "/node-ID" };
             format!(
-                "ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME, then `ketcd broker` with Kafka's retention and security (the same --config and --set), its node.id, and log.dirs={data}{own}"
+                "ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME, then `ketcd broker` with \
+                 Kafka's retention and security (the same --config and --set), its node.id, and \
+                 log.dirs={data}{own}"
             )
         } else if nodes == 1 {
             format!("ketcd dev --data {data}")
@@ -105,7 +107,8 @@ impl Plan {
             format!("ketcd dev --nodes {nodes} --data {data}")
         } else {
             format!(
-                "ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME, then each broker with its node.id and log.dirs={data}/node-ID"
+                "ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME, then each broker with its \
+                 node.id and log.dirs={data}/node-ID"
             )
         }
     }
@@ -126,7 +129,8 @@ impl Plan {
         logs.map(if is_shared { SourceLog::unshared_bytes } else { SourceLog::size_bytes }).sum()
     }
 
-    /// What is certainly copied must fit. The files of an interrupted attempt are removed first, so their space is not known.
+    /// What is certainly copied must fit. The files of an interrupted attempt are removed first, so their
+    /// space is not known.
     fn check_space(&self) -> Outcome {
         if is_unfinished(&self.data) {
             return Ok(());
@@ -147,13 +151,17 @@ impl Plan {
                 bytes(space.usable_bytes)
             ))
             .at(self.data.display())
-            .help("a new directory with the mount and the owner of the old one shares its files, except those with old message formats"));
+            .help(
+                "a new directory with the mount and the owner of the old one shares its files, except those \
+                 with old message formats",
+            ));
         }
         Ok(())
     }
 }
 
-/// They follow from the state of the old cluster, so that a part which starts again recognizes the plan that was confirmed.
+/// They follow from the state of the old cluster, so that a part which starts again recognizes the plan that
+/// was confirmed.
 fn incarnations(original: &SourceCluster) -> Outcome<BTreeMap<BrokerId, Uuid>> {
     let logs: Vec<_> = found_logs(original).collect();
     let of_broker = |broker: &BrokerId| {
@@ -208,11 +216,15 @@ fn owners(old: &Path, data: &Path) -> Option<Difference> {
     Some(match new_owner(old, data) {
         None => Difference {
             what: format!("the files keep their owner, user {before}"),
-            why: "do not use chown on the new directory, because that would also change the old files. To run ketcd as another user, create the new directory for that user first".to_owned(),
+            why:
+                "do not use chown on the new directory, because that would also change the old files. To run \
+                 ketcd as another user, create the new directory for that user first"
+                    .to_owned(),
         },
         Some(after) => Difference {
             what: format!("owner of the files: user {after} instead of {before}"),
-            why: "they are copied if the file system cannot share them between users (XFS and Btrfs can)".to_owned(),
+            why: "they are copied if the file system cannot share them between users (XFS and Btrfs can)"
+                .to_owned(),
         },
     })
 }

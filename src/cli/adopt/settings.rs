@@ -1,4 +1,5 @@
-//! Compares Kafka's `server.properties` with the settings that ketcd will run with. The directories have neither.
+//! Compares Kafka's `server.properties` with the settings that ketcd will run with. The directories have
+//! neither.
 
 use std::path::{Path, PathBuf};
 
@@ -22,7 +23,8 @@ const RACK: &str = "broker.rack";
 
 #[derive(Debug, clap::Args)]
 pub struct SettingsArgs {
-    /// Kafka's server.properties: stop if ketcd's settings would shorten a retention, or not enforce ACLs or logins
+    /// Kafka's server.properties: stop if ketcd's settings would shorten a retention, or not enforce ACLs or
+    /// logins
     #[arg(long, value_name = "FILE")]
     pub kafka_config: Option<PathBuf>,
     /// The settings that ketcd will run with, as for `ketcd broker`; its variables count too
@@ -38,7 +40,8 @@ impl SettingsArgs {
         load_options(Mode::Broker, self.config.clone(), self.set.clone())
     }
 
-    /// Runs `--check`. It does not know the defaults that were set while Kafka ran, which override both files.
+    /// Runs `--check`. It does not know the defaults that were set while Kafka ran, which override both
+    /// files.
     pub fn print_check(&self, output: OutputArgs) -> Outcome {
         let differences = self.compare(&Dynamic::default())?;
         output.print(&differences, |_| {
@@ -88,15 +91,20 @@ impl SettingsArgs {
 }
 
 fn tiered() -> Error {
-    Error::failure("Kafka has tiered storage: topics with remote.storage.enable would be left out, with all their records")
-        .help("move such a cluster with MirrorMaker")
-        .help(format!("if you need no such topic, remove {TIERED} from this file"))
+    Error::failure(
+        "Kafka has tiered storage: topics with remote.storage.enable would be left out, with all their \
+         records",
+    )
+    .help("move such a cluster with MirrorMaker")
+    .help(format!("if you need no such topic, remove {TIERED} from this file"))
 }
 
 fn unchecked() -> Difference {
     Difference {
         what: "retention, ACL and login settings of server.properties".to_owned(),
-        why: "not checked, and by default ketcd deletes records after 7 days: add --kafka-config server.properties, and ketcd's settings with --config FILE or --set".to_owned(),
+        why: "not checked, and by default ketcd deletes records after 7 days: add --kafka-config \
+             server.properties, and ketcd's settings with --config FILE or --set"
+            .to_owned(),
     }
 }
 
@@ -146,5 +154,8 @@ fn refusal(regressions: Vec<Regression>) -> Error {
         error.details.push(what);
         error = error.help(format!("set {repair}"));
     }
-    error.help("ketcd's settings are those of --config FILE, --set and variables; in the chart, `config` and `security`")
+    error.help(
+        "ketcd's settings are those of --config FILE, --set and variables; in the chart, `config` and \
+         `security`",
+    )
 }

@@ -130,7 +130,10 @@ impl SourceCluster {
     fn of_ketcd(directories: Vec<SourceDirectory>, cluster_id: String) -> Outcome<Self> {
         let Some(metadata) = newest_backup(&directories)? else {
             return Err(Error::failure("none of these directories has the cluster's metadata")
-                .help("Apache Kafka stores it in __cluster_metadata-0 of metadata.log.dir (by default the first of log.dirs): name that directory too")
+                .help(
+                    "Apache Kafka stores it in __cluster_metadata-0 of metadata.log.dir (by default the \
+                     first of log.dirs): name that directory too",
+                )
                 .help(format!("ketcd stores it in {} of the first of log.dirs", backup::FILE_NAME)));
         };
         check_all_named(&directories, |broker| metadata.directories_of(broker))?;
@@ -174,7 +177,8 @@ fn refused(error: SourceError) -> Error {
     let help = match &error {
         SourceError::InUse { .. } => "adopt works with the files of stopped brokers",
         SourceError::BadLog { .. } => {
-            "if this is a copy, copy it again while the broker is stopped; what is wrong with the files: ketcd log verify DIR"
+            "if this is a copy, copy it again while the broker is stopped; what is wrong with the files: \
+             ketcd log verify DIR"
         }
         SourceError::Io { .. } | SourceError::NoLogDirectory { .. } => {
             "name the directories in log.dirs of the brokers"
@@ -213,8 +217,8 @@ pub fn check_topic_ids(directories: &[SourceDirectory]) -> Outcome {
     Err(refused(SourceError::BadLog { path, why: format!("{PARTITION_METADATA} is missing or damaged") }))
 }
 
-/// Gives each log the id of the topic with its name. With ZooKeeper, a broker that is offline keeps the logs of replicas that are moved
-/// away or deleted: those are left out.
+/// Gives each log the id of the topic with its name. With ZooKeeper, a broker that is offline keeps the logs
+/// of replicas that are moved away or deleted: those are left out.
 fn match_by_name(directory: &mut SourceDirectory, zookeeper: &ZooKeeperCluster) -> Outcome {
     let topics: BTreeMap<&str, _> =
         zookeeper.metadata.topics.values().map(|topic| (topic.name.as_str(), topic)).collect();
@@ -287,7 +291,8 @@ pub fn newest_of(files: &[PathBuf]) -> Outcome<Option<Backup>> {
     Ok(found.into_iter().max_by_key(Backup::age))
 }
 
-/// Whether there is a metadata log that Apache Kafka wrote or used. The result of an earlier export does not count.
+/// Whether there is a metadata log that Apache Kafka wrote or used. The result of an earlier export does not
+/// count.
 pub fn has_metadata_of_kafka(directory: &Path) -> std::io::Result<bool> {
     let path = directory.join(KRAFT_DIRECTORY);
     if !read::is_directory(&path) {
@@ -332,7 +337,10 @@ fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outc
                         topic.name, partition.partition_id
                     ))
                     .help("name all directories in its log.dirs; if they are copies, copy them again")
-                    .help("if the broker was killed while the topic was created, start it once more and stop it"));
+                    .help(
+                        "if the broker was killed while the topic was created, start it once more and stop \
+                         it",
+                    ));
                 }
             }
         }

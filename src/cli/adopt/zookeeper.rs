@@ -34,7 +34,8 @@ pub struct ZooKeeperArgs {
     /// Read the metadata from this ZooKeeper, which must run [default: zookeeper.connect of --kafka-config]
     #[arg(long, value_name = "HOSTS[/CHROOT]")]
     zookeeper: Option<String>,
-    /// File with Kafka's settings zookeeper.ssl.*; the login is the section Client of the JAAS file in KAFKA_OPTS [default: --kafka-config]
+    /// File with Kafka's settings zookeeper.ssl.*; the login is the section Client of the JAAS file in
+    /// KAFKA_OPTS [default: --kafka-config]
     #[arg(long, value_name = "FILE")]
     zookeeper_config: Option<PathBuf>,
 }
@@ -108,9 +109,10 @@ async fn copy_znodes(address: &str, properties: &Properties) -> Outcome<Znodes> 
             copied => return copied.map_err(|error| error.at(address)),
         }
     }
-    Err(failed
-        .help("ZooKeeper must run, and have a quorum")
-        .help("if it requires TLS or a certificate, name the file with zookeeper.ssl.*: --zookeeper-config server.properties"))
+    Err(failed.help("ZooKeeper must run, and have a quorum").help(
+        "if it requires TLS or a certificate, name the file with zookeeper.ssl.*: --zookeeper-config \
+             server.properties",
+    ))
 }
 
 fn security(properties: &Properties) -> Outcome<ClientSecurity> {
@@ -144,8 +146,8 @@ fn connector(properties: &Properties) -> Outcome<Connector> {
     Ok(connector.with_sasl(SaslOptions::digest_md5(user.to_owned(), password.to_owned())))
 }
 
-/// The library gets the connection through a relay, because only ketcd's TLS reads Java's key stores. The relay's secret is the session
-/// timeout that the library asks for: the server lowers it to its own limit.
+/// The library gets the connection through a relay, because only ketcd's TLS reads Java's key stores. The
+/// relay's secret is the session timeout that the library asks for: the server lowers it to its own limit.
 async fn connect(server: &str, connector: Connector, security: &ClientSecurity) -> Outcome<Client> {
     let (host, _) = parse_address(server).map_err(Error::invalid)?;
     let socket = net::connect(server, CONNECT_TIMEOUT).await.map_err(unreachable)?.socket;
@@ -211,9 +213,13 @@ fn client_error(what: &str, error: &ClientError) -> Error {
     // ZooKeeper's `SESSIONCLOSEDREQUIRESASLAUTH`.
     const SASL_IS_REQUIRED: i32 = -124;
     match error {
-        ClientError::NoAuth | ClientError::AuthFailed | ClientError::UnexpectedErrorCode(SASL_IS_REQUIRED) => {
-            Error::failure(format!("ZooKeeper refuses {what} without the right login: {error}"))
-                .help("log in as Kafka does: KAFKA_OPTS=-Djava.security.auth.login.config=FILE, or with its certificate")
+        ClientError::NoAuth
+        | ClientError::AuthFailed
+        | ClientError::UnexpectedErrorCode(SASL_IS_REQUIRED) => {
+            Error::failure(format!("ZooKeeper refuses {what} without the right login: {error}")).help(
+                "log in as Kafka does: KAFKA_OPTS=-Djava.security.auth.login.config=FILE, or with its \
+                     certificate",
+            )
         }
         ClientError::BadArguments(why) => Error::invalid(format!("{what}: {why}")),
         ClientError::NoHosts => unreachable("it has closed the connection"),

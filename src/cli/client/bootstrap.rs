@@ -30,7 +30,8 @@ pub struct Bootstrap {
 }
 
 impl Bootstrap {
-    /// Reads a list as Kafka's clients do: an address may begin with the name of a listener, and lack its host.
+    /// Reads a list as Kafka's clients do: an address may begin with the name of a listener, and lack its
+    /// host.
     pub fn of_kafka(list: &str, source: Source) -> Self {
         let addresses = list.split([',', ' ']).map(|address| {
             let address = address.split_once("://").map_or(address, |(_, rest)| rest);

@@ -120,8 +120,14 @@ impl Sources<'_> {
         );
         let login = id.zip(secret).map(|(id, secret)| format!("{id}:{secret}").into());
         if login.is_none() && !url.starts_with("file:") {
-            return Err(Error::invalid("the client's id or secret is missing: of OAuth's grants, only client credentials are supported")
-                .help("set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret, or clientId and clientSecret in sasl.jaas.config"));
+            return Err(Error::invalid(
+                "the client's id or secret is missing: of OAuth's grants, only client credentials are \
+                 supported",
+            )
+            .help(
+                "set sasl.oauthbearer.client.id and sasl.oauthbearer.client.secret, or clientId and \
+                     clientSecret in sasl.jaas.config",
+            ));
         }
 
         let http = HttpClient {

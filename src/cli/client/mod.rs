@@ -21,10 +21,23 @@ use super::terminal::output::message;
 #[derive(Debug, Clone, clap::Args)]
 pub struct ConnectArgs {
     /// Brokers for the first connection: HOST[:PORT], separated by commas
-    #[arg(short, long, value_name = "HOST:PORT", env = VARIABLE, default_value = "localhost:9092", value_parser = BootstrapParser)]
+    #[arg(
+        short,
+        long,
+        value_name = "HOST:PORT",
+        env = VARIABLE,
+        default_value = "localhost:9092",
+        value_parser = BootstrapParser
+    )]
     pub bootstrap: Bootstrap,
     /// Timeout for connections and responses
-    #[arg(long, value_name = "TIME", env = "KETCD_TIMEOUT", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "KETCD_TIMEOUT",
+        default_value = "10s",
+        value_parser = humantime::parse_duration
+    )]
     pub timeout: Duration,
     /// TLS and authentication
     #[command(flatten)]
@@ -54,7 +67,8 @@ async fn connect_to(args: &ConnectArgs, addresses: Vec<String>) -> Outcome<Clust
 
     match Cluster::connect(security, addresses, args.timeout).await {
         Err(error) if has_backslash && error.kind == ErrorKind::Failed => Err(error.help(
-            "the password has a backslash: in a file, two of them stand for one; -X sasl.password=... is taken as it is",
+            "the password has a backslash: in a file, two of them stand for one; -X sasl.password=... is \
+             taken as it is",
         )),
         connected => connected,
     }

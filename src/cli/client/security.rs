@@ -76,7 +76,8 @@ fn warn_of_unchecked_certificates(settings: &Settings) {
         .is_some_and(|text| text.eq_ignore_ascii_case("false"))
     {
         message!(
-            "warning: enable.ssl.certificate.verification=false has no effect: ssl.ca.location names a private CA"
+            "warning: enable.ssl.certificate.verification=false has no effect: ssl.ca.location names a \
+             private CA"
         );
     }
 }

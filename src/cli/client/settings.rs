@@ -106,7 +106,8 @@ impl Settings {
         Ok(Self { values })
     }
 
-    /// Clients have many other settings. But without `security.protocol`, a password would be sent in plain text.
+    /// Clients have many other settings. But without `security.protocol`, a password would be sent in plain
+    /// text.
     fn check_spelling(&self) -> Outcome {
         for key in self.values.keys().filter(|key| !has_effect(key)) {
             if let Some(meant) = misspelt(key, KNOWN.iter().copied().chain([SIMILAR])) {
@@ -148,7 +149,8 @@ fn escape_for_java(line: &str) -> String {
     }
 }
 
-/// Whether each backslash begins an escape that a secret in a properties file needs, or moves the whole value to the next line.
+/// Whether each backslash begins an escape that a secret in a properties file needs, or moves the whole value
+/// to the next line.
 fn is_escaped(value: &str) -> bool {
     let is_unicode = |rest: &str| {
         rest.strip_prefix('u')

@@ -1,4 +1,5 @@
-//! `ketcd cluster accept-loss`: gives up the records that no replica has, so that consumers go on and health stops reporting them.
+//! `ketcd cluster accept-loss`: gives up the records that no replica has, so that consumers go on and health
+//! stops reporting them.
 
 use delete_records_request::DeleteRecordsTopic;
 use ketcd_client::reports::{LOSSES, LostRange};
@@ -13,8 +14,8 @@ Examples:
   ketcd cluster accept-loss --dry-run
   ketcd cluster accept-loss orders --yes
 
-Damaged records are replaced by empty batches, and the leader keeps the old segment as *.log.damaged. It refuses if another replica has \
-the records, or cannot be asked.")]
+Damaged records are replaced by empty batches, and the leader keeps the old segment as *.log.damaged. It \
+refuses if another replica has the records, or cannot be asked.")]
 pub struct AcceptLossArgs {
     /// Only this topic
     #[arg(value_name = "TOPIC")]
@@ -61,7 +62,8 @@ pub async fn run(args: AcceptLossArgs) -> Outcome {
 
     if ranges.iter().any(|it| it.range.is_damaged) {
         message!(
-            "warning: the end of a transaction may be among damaged records: see docs/failures.md#records-are-corrupt"
+            "warning: the end of a transaction may be among damaged records: see \
+             docs/failures.md#records-are-corrupt"
         );
     }
     let all = count(ranges.len(), "range");

@@ -1,5 +1,5 @@
-//! `ketcd cluster drain`: moves all leaderships off a broker before maintenance, and with `--replicas` also all replicas before the broker
-//! is removed.
+//! `ketcd cluster drain`: moves all leaderships off a broker before maintenance, and with `--replicas` also
+//! all replicas before the broker is removed.
 
 use std::time::Duration;
 
@@ -25,8 +25,9 @@ Examples:
   ketcd cluster drain 2 --undo                   # a drain lasts until --undo, even after a restart
   ketcd cluster drain 5 --replicas --wait        # before broker 5 is removed
 
-With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command has ended. \
-No disk is filled beyond replica.replacement.disk.percent: the command fails if replicas do not fit.")]
+With --replicas, the controller moves max.moving.partitions partitions at a time, even after this command \
+has ended. No disk is filled beyond replica.replacement.disk.percent: the command fails if replicas do not \
+fit.")]
 pub struct DrainArgs {
     /// Id of the broker
     #[arg(value_name = "ID")]
@@ -40,8 +41,15 @@ pub struct DrainArgs {
     /// Allow the broker to take leaderships and replicas again
     #[arg(long, conflicts_with = "replicas")]
     undo: bool,
-    /// Maximum time to wait until the leaderships or replicas have moved [default: 2m; without TIME: no limit]
-    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = humantime::parse_duration, conflicts_with = "undo")]
+    /// Maximum time to wait until the leaderships or replicas have moved [default: 2m; without TIME: no
+    /// limit]
+    #[arg(
+        long,
+        value_name = "TIME",
+        num_args = 0..=1,
+        value_parser = humantime::parse_duration,
+        conflicts_with = "undo"
+    )]
     wait: Option<Option<Duration>>,
     #[command(flatten)]
     common: CommonArgs,
@@ -58,7 +66,8 @@ struct Drained {
     replicas: usize,
     /// Leaderships (with `--replicas`: replicas) that other brokers could take but have not taken yet.
     waiting: usize,
-    /// With `--replicas`: the logs of deleted topics that would be lost with this broker, in words. They are no replicas, and do not move.
+    /// With `--replicas`: the logs of deleted topics that would be lost with this broker, in words. They are
+    /// no replicas, and do not move.
     #[serde(skip_serializing_if = "Option::is_none")]
     needed_logs: Option<String>,
     /// With `--replicas`: the moves that were planned when the command began.
@@ -71,7 +80,8 @@ pub async fn run(args: DrainArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let broker = args.broker;
     let replicas = args.replicas;
-    // A stopped broker can be drained too. It takes no leaderships when it returns, and new replicas copy from the leaders.
+    // A stopped broker can be drained too. It takes no leaderships when it returns, and new replicas copy
+    // from the leaders.
     let may_be_stopped = (replicas && !args.dry_run) || replicas_on(cluster.all_topics().await?, broker) > 0;
     let is_running = cluster.brokers().await?.contains(&broker);
     // For --undo, the cluster itself refuses a broker that it does not know.
@@ -111,8 +121,8 @@ pub async fn run(args: DrainArgs) -> Outcome {
             check_not_drained_by_file(&mut cluster, broker).await?;
         } else {
             message!(
-                "broker {broker} is offline. Moves that have begun continue, and the controller still replaces its other replicas after \
-                 replica.replacement.delay.ms"
+                "broker {broker} is offline. Moves that have begun continue, and the controller still \
+                 replaces its other replicas after replica.replacement.delay.ms"
             );
         }
         drained = Drained { draining: false, waiting: 0, ..drained };
@@ -254,7 +264,8 @@ fn sentence(drained: &Drained, replicas: bool) -> String {
             format!("broker {broker} is being emptied; it has {}", count(*held, "replica"))
         }
         (true, 0) => format!(
-            "broker {broker} is drained: it leads nothing, also after a restart, until `ketcd cluster drain {broker} --undo`"
+            "broker {broker} is drained: it leads nothing, also after a restart, until `ketcd cluster drain \
+             {broker} --undo`"
         ),
         (true, leaders) => format!(
             "broker {broker} is draining; it leads {} that no other broker can lead now",

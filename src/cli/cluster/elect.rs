@@ -14,7 +14,8 @@ Examples:
   ketcd cluster elect orders payments
   ketcd cluster elect orders --partition 3 --unclean
 
-The preferred leader is the first replica of a partition. ketcd also elects it on its own: auto.leader.rebalance.enable.")]
+The preferred leader is the first replica of a partition. ketcd also elects it on its own: \
+auto.leader.rebalance.enable.")]
 pub struct ElectArgs {
     /// Names of topics [default: all partitions that need it]
     #[arg(value_name = "TOPIC")]
@@ -22,7 +23,8 @@ pub struct ElectArgs {
     /// Only these partitions of the topic, separated by commas
     #[arg(long, value_name = "N", value_delimiter = ',', requires = "topics")]
     partition: Vec<i32>,
-    /// Unclean leader election: elect an out-of-sync replica if no other is left; records that only the offline replicas have are lost
+    /// Unclean leader election: elect an out-of-sync replica if no other is left; records that only the
+    /// offline replicas have are lost
     #[arg(long)]
     unclean: bool,
     /// Do not ask for confirmation of --unclean

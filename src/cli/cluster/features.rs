@@ -16,8 +16,9 @@ Examples:
   ketcd cluster features
   ketcd cluster features ketcd.version=2
 
-A new version of ketcd writes data that earlier versions cannot read only after the level is raised. Upgrade all brokers \
-first, check the cluster, then raise the level. Lower it again before you go back to an earlier version.")]
+A new version of ketcd writes data that earlier versions cannot read only after the level is raised. Upgrade \
+all brokers first, check the cluster, then raise the level. Lower it again before you go back to an earlier \
+version.")]
 pub struct FeaturesArgs {
     /// Levels to set, for the whole cluster
     #[arg(value_name = "FEATURE=LEVEL", value_parser = parse_level)]
@@ -25,7 +26,8 @@ pub struct FeaturesArgs {
     /// Only check whether the levels can be set
     #[arg(long, requires = "levels")]
     dry_run: bool,
-    /// Lower levels even if earlier versions would misread existing data; without this option, the command names that data
+    /// Lower levels even if earlier versions would misread existing data; without this option, the command
+    /// names that data
     #[arg(long = "unsafe", requires = "levels")]
     accepts_loss: bool,
     #[command(flatten)]
@@ -85,7 +87,8 @@ async fn features(cluster: &mut Cluster) -> Outcome<Vec<Feature>> {
 async fn set(cluster: &mut Cluster, before: &[Feature], args: &FeaturesArgs) -> Outcome {
     let downgrade = if args.accepts_loss { UNSAFE_DOWNGRADE } else { SAFE_DOWNGRADE };
     let updates = args.levels.iter().map(|(name, level)| {
-        // The present level is requested as a downgrade: then the broker names what an earlier version could not read.
+        // The present level is requested as a downgrade: then the broker names what an earlier version could
+        // not read.
         let is_higher = before.iter().any(|feature| feature.name == *name && feature.level < *level);
         update_features_request::FeatureUpdateKey::default()
             .with_feature(text(name))

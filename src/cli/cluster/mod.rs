@@ -1,4 +1,5 @@
-//! `ketcd cluster`: shows the state of the cluster; elects leaders; drains, rebalances and unregisters brokers.
+//! `ketcd cluster`: shows the state of the cluster; elects leaders; drains, rebalances and unregisters
+//! brokers.
 
 mod accept_loss;
 mod drain;
@@ -42,7 +43,8 @@ commands! {
         Drain(drain::DrainArgs) => drain::run,
         /// Distribute replicas and leaders evenly over all brokers
         Rebalance(rebalance::RebalanceArgs) => rebalance::run,
-        /// Elect the preferred leaders, or with --unclean the most complete replica of partitions without a leader
+        /// Elect the preferred leaders, or with --unclean the most complete replica of partitions without a
+        /// leader
         Elect(elect::ElectArgs) => elect::run,
         /// Accept the loss of damaged and missing records, so that consumers skip them
         AcceptLoss(accept_loss::AcceptLossArgs) => accept_loss::run,
@@ -200,11 +202,16 @@ ID  ADDRESS         RACK  LEADERS  DISK     STATE
         assert_eq!(
             health(&report),
             "\
-cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicated  1 under min ISR  1 without leader
-  ! no controller is elected. Replicas are not replaced or rebalanced. Check etcd: `etcdctl endpoint status --cluster`.
-  ! broker 0 cannot be reached at localhost:9092. Clients on this machine cannot use the partitions that it leads. Run `ketcd doctor`.
-  ! broker 7 is offline: it has replicas and is not registered. Its replicas are out of sync. Start it. If it is permanently gone, add a broker if too few remain, and run `ketcd cluster drain 7 --replicas --wait`.
-  ! broker 8 is offline: it was last seen at old:9092. The cluster still expects it to return. Start it. If it is permanently gone, run `ketcd cluster unregister 8`.
+cluster dev-7f3a  NOT HEALTHY  1 broker  1 topic  1 partition  1 under-replicated  1 under min ISR  1 \
+without leader
+  ! no controller is elected. Replicas are not replaced or rebalanced. Check etcd: `etcdctl endpoint status \
+--cluster`.
+  ! broker 0 cannot be reached at localhost:9092. Clients on this machine cannot use the partitions that it \
+leads. Run `ketcd doctor`.
+  ! broker 7 is offline: it has replicas and is not registered. Its replicas are out of sync. Start it. If \
+it is permanently gone, add a broker if too few remain, and run `ketcd cluster drain 7 --replicas --wait`.
+  ! broker 8 is offline: it was last seen at old:9092. The cluster still expects it to return. Start it. If \
+it is permanently gone, run `ketcd cluster unregister 8`.
   ! broker 0: /a is full
   ! 1 partition without a leader: t-0. Clients can neither write nor read there. See `ketcd why t-0`.
   ! 1 partition under min.insync.replicas: t-0. Writes with acks=all fail there. See `ketcd why t-0`.

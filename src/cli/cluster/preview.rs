@@ -7,7 +7,8 @@ use ketcd_client::reports::{PlannedMove, REBALANCE_PREVIEW, RebalancePreview};
 
 use crate::prelude::*;
 
-pub(super) const MAKE_ROOM: &str = "add a broker or disk space in their rack, put the fullest of several directories into cordoned.log.dirs, or raise replica.replacement.disk.percent";
+pub(super) const MAKE_ROOM: &str = "add a broker or disk space in their rack, put the fullest of several \
+    directories into cordoned.log.dirs, or raise replica.replacement.disk.percent";
 
 /// The planned moves, as reported by any broker.
 pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
@@ -22,7 +23,8 @@ pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<Rebalan
     Err(last)
 }
 
-/// As [`read`], for a command that waits. A preview visits all logs of all brokers, so a slow one is followed by a longer pause.
+/// As [`read`], for a command that waits. A preview visits all logs of all brokers, so a slow one is followed
+/// by a longer pause.
 pub(super) async fn poll(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
     const PAUSE_FACTOR: u32 = 10;
     const PAUSE_MAX: Duration = Duration::from_secs(10);
@@ -94,7 +96,10 @@ pub(super) fn disks(preview: &RebalancePreview, format: Format) -> Screen {
         screen = screen.and("") + table.render(format);
     }
     for id in &preview.unmeasured {
-        screen.push(format!("broker {id} does not describe its disks: it gets no replicas, and the partitions that it leads wait"));
+        screen.push(format!(
+            "broker {id} does not describe its disks: it gets no replicas, and the partitions that it leads \
+             wait"
+        ));
     }
     if preview.partitions_left_out > 0 {
         screen = screen.and("").and(format!("{}: {MAKE_ROOM}", no_room(preview)))

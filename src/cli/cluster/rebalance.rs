@@ -18,16 +18,22 @@ Examples:
   ketcd cluster rebalance --dry-run
   ketcd cluster rebalance --wait
 
-The controller moves the replicas, even after this command has ended. Limits: max.moving.partitions partitions at a time, \
-and follower.replication.throttled.rate bytes per second to each broker. Both can be changed while replicas move. \
-No disk is filled beyond replica.replacement.disk.percent. \
+The controller moves the replicas, even after this command has ended. Limits: max.moving.partitions \
+partitions at a time, and follower.replication.throttled.rate bytes per second to each broker. Both can be \
+changed while replicas move. No disk is filled beyond replica.replacement.disk.percent. \
 auto.replica.rebalance.enable=true starts this automatically when brokers join.")]
 pub struct RebalanceArgs {
     /// Only print the planned moves
     #[arg(long)]
     dry_run: bool,
     /// Wait until the replicas have moved, at most TIME
-    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = humantime::parse_duration, conflicts_with = "dry_run")]
+    #[arg(
+        long,
+        value_name = "TIME",
+        num_args = 0..=1,
+        value_parser = humantime::parse_duration,
+        conflicts_with = "dry_run"
+    )]
     wait: Option<Option<Duration>>,
     #[command(flatten)]
     common: CommonArgs,
@@ -66,7 +72,8 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
     preview::print(&done, args.common.output, Screen::line(result))
 }
 
-/// What the moves have changed. The used space does not show it yet, because the files of removed replicas stay for a minute.
+/// What the moves have changed. The used space does not show it yet, because the files of removed replicas
+/// stay for a minute.
 fn changes_of_disks(before: &[PlannedDisk], after: &[PlannedDisk]) -> Vec<PlannedDisk> {
     let change = |first: &PlannedDisk| {
         let last =
@@ -115,7 +122,8 @@ mod tests {
         assert_eq!(printed(0, 0, 0, true), "replicas and leaders are balanced already");
         assert_eq!(
             printed(1, 2, 3, true),
-            "2 replicas of 1 partition would be copied, 3 partitions would get another preferred leader; not listed: 1"
+            "2 replicas of 1 partition would be copied, 3 partitions would get another preferred leader; not \
+             listed: 1"
         );
     }
 }

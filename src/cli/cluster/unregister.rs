@@ -12,9 +12,10 @@ Examples:
   ketcd cluster unregister 7
   ketcd cluster unregister 7 -b kafka-0:9092
 
-A broker with replicas is refused: ketcd cluster drain ID --replicas gives them to others, and then unregisters the broker. \
-The command asks for \
-confirmation if the broker may have the only complete logs of a deleted topic that could still be undeleted.")]
+A broker with replicas is refused: ketcd cluster drain ID --replicas gives them to others, and then \
+unregisters the broker. The command asks for \
+confirmation if the broker may have the only complete logs of a deleted topic that could still be \
+undeleted.")]
 pub struct UnregisterArgs {
     /// Id of the broker, which must be stopped
     #[arg(value_name = "ID")]

@@ -1,4 +1,5 @@
-//! `ketcd config compare`: MirrorMaker 2 copies the settings of topics, but not the defaults in the brokers' files. This compares the effective values.
+//! `ketcd config compare`: MirrorMaker 2 copies the settings of topics, but not the defaults in the brokers'
+//! files. This compares the effective values.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -24,12 +25,19 @@ Examples:
   ketcd config compare mm2.properties
   ketcd config compare mm2.properties --timeout 1m
 
-Run it before MirrorMaker starts. It changes nothing. Exit code 1: the target would delete or refuse what the source keeps.")]
+Run it before MirrorMaker starts. It changes nothing. Exit code 1: the target would delete or refuse what \
+the source keeps.")]
 pub struct CompareArgs {
     /// The file for connect-mirror-maker, with the addresses and logins of both clusters
     file: PathBuf,
     /// Timeout for connections and responses
-    #[arg(long, value_name = "TIME", env = "KETCD_TIMEOUT", default_value = "10s", value_parser = humantime::parse_duration)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        env = "KETCD_TIMEOUT",
+        default_value = "10s",
+        value_parser = humantime::parse_duration
+    )]
     timeout: Duration,
 }
 

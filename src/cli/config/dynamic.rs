@@ -57,7 +57,8 @@ Examples:
   ketcd config set --topic orders retention.ms=1h min.insync.replicas=2
   ketcd config set --group workers share.auto.offset.reset=earliest
 
-`ketcd config explain KEY` shows whether a key can change at run time. Set the other keys in the broker's file.")]
+`ketcd config explain KEY` shows whether a key can change at run time. Set the other keys in the broker's \
+file.")]
 pub struct SetArgs {
     /// Keys and their values; times such as 7d and sizes such as 1GiB are understood
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = key_value)]

@@ -11,8 +11,8 @@ use crate::prelude::*;
 
 /// The defaults of MirrorMaker 4.
 const EXCLUDED_TOPICS: &str = r"mm2.*\.internal, .*\.replica, __.*";
-const EXCLUDED_KEYS: &str = ".*.replication.throttled.replicas, message.timestamp.difference.max.ms, message.timestamp.type, \
-    unclean.leader.election.enable, min.insync.replicas";
+const EXCLUDED_KEYS: &str = ".*.replication.throttled.replicas, message.timestamp.difference.max.ms, \
+    message.timestamp.type, unclean.leader.election.enable, min.insync.replicas";
 
 type Properties = BTreeMap<String, String>;
 
@@ -54,7 +54,10 @@ impl Flow {
         let patterns = |key: &str, default| {
             // Java has more syntax, such as look-ahead.
             whole_names(get(key, default)).unwrap_or_else(|_| {
-                message!("warning: a pattern of {key} is not understood, so the comparison takes the default: {default}");
+                message!(
+                    "warning: a pattern of {key} is not understood, so the comparison takes the default: \
+                     {default}"
+                );
                 whole_names(default).expect("the defaults are valid")
             })
         };

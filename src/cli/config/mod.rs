@@ -1,5 +1,5 @@
-//! `ketcd config`: lists and explains configuration keys, checks files, shows where values come from, converts files; and changes the
-//! configuration of a running cluster.
+//! `ketcd config`: lists and explains configuration keys, checks files, shows where values come from,
+//! converts files; and changes the configuration of a running cluster.
 
 mod compare;
 mod dynamic;
@@ -34,7 +34,8 @@ commands! {
         Show(ShowArgs) => show,
         /// Convert a server.properties file to TOML
         Convert(ConvertArgs) => convert,
-        /// Check that the target cluster of MirrorMaker 2 would not delete or refuse records that its source keeps
+        /// Check that the target cluster of MirrorMaker 2 would not delete or refuse records that its source
+        /// keeps
         Compare(compare::CompareArgs) => compare::run,
         /// Show the settings of brokers, a topic or a group that were changed at run time
         Describe(dynamic::DescribeArgs) => dynamic::describe,
@@ -157,7 +158,8 @@ impl SourceArgs {
         unless_errors(settings, problems)
     }
 
-    /// The settings of the store, with the values of a command's flags. Other settings may be valid only in a broker's pod.
+    /// The settings of the store, with the values of a command's flags. Other settings may be valid only in a
+    /// broker's pod.
     pub(super) fn store_with(&self, flags: Vec<config::Entry>) -> Outcome<StoreConfig> {
         let (settings, mut problems) = config::inspect(&LoadOptions { flags, ..self.options() });
         let is_given = self.config.is_some() || !self.set.is_empty();

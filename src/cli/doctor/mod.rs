@@ -1,4 +1,5 @@
-//! `ketcd doctor`: runs the steps of a client one after another, and names the step that fails and the key to change.
+//! `ketcd doctor`: runs the steps of a client one after another, and names the step that fails and the key to
+//! change.
 
 mod store;
 
@@ -33,11 +34,11 @@ Examples:
   ketcd doctor -b kafka-0.kafka:9092 --topic orders -o json
   ketcd doctor --store-only --config server.properties
 
-Run it on the machine of the client, because the result depends on the network. Without --topic, it creates a topic, \
-writes one record per broker, reads them, and deletes the topic.
+Run it on the machine of the client, because the result depends on the network. Without --topic, it creates \
+a topic, writes one record per broker, reads them, and deletes the topic.
 
-With a broker's configuration, as in its pod, it also tries the object store of tiered storage: it writes, lists, reads and deletes \
-objects below doctor/.")]
+With a broker's configuration, as in its pod, it also tries the object store of tiered storage: it writes, \
+lists, reads and deletes objects below doctor/.")]
 pub struct DoctorArgs {
     /// Use this existing topic instead of a new one
     #[arg(long, value_name = "TOPIC")]
@@ -168,8 +169,8 @@ async fn enter(
         return report.note("tls", Err(with_key(error.into(), Some("ssl.keystore.location"))));
     }
     let connected = connected.map_err(|error| {
-        let help = "no process listens there, or a firewall or a Service without endpoints blocks the way; a listener on 127.0.0.1 or \
-                    localhost is for its own machine only";
+        let help = "no process listens there, or a firewall or a Service without endpoints blocks the way; a \
+            listener on 127.0.0.1 or localhost is for its own machine only";
         fault(error, LISTENERS, help)
     });
     let to = |peer: BrokerConn| {
@@ -189,7 +190,8 @@ async fn enter(
         ClientError::Closed { .. } => fault(
             "the broker closes the connection of a client that does not authenticate",
             PROTOCOL_MAP,
-            "this listener requires SASL authentication: -X security.protocol=SASL_PLAINTEXT or SASL_SSL, with a user and a password",
+            "this listener requires SASL authentication: -X security.protocol=SASL_PLAINTEXT or SASL_SSL, \
+             with a user and a password",
         ),
         other => with_key(other.into(), None),
     });
@@ -230,7 +232,8 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, cluster: &mut Clu
         0 => Err(fault(
             "no broker has an address for this listener",
             ADVERTISED,
-            "each listener that clients use needs an address there; one that comes from a file is left out until the file has it",
+            "each listener that clients use needs an address there; one that comes from a file is left out \
+             until the file has it",
         )),
         brokers => Ok(((), format!("cluster {id}, {}", count(brokers, "broker")))),
     };
@@ -324,7 +327,8 @@ async fn delete_permanently(cluster: &mut Cluster, topic: &str) -> Outcome {
     purge_deleted(cluster, &response).await
 }
 
-/// Writes a record with each broker that leads a partition. Returns the partitions with the offsets of the records.
+/// Writes a record with each broker that leads a partition. Returns the partitions with the offsets of the
+/// records.
 async fn produce(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> Outcome<Vec<(i32, i64)>> {
     let batch = Batch::fill(16, 1, Codec::None)?;
     let timeout_ms = cluster.timeout_ms();

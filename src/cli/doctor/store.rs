@@ -25,7 +25,8 @@ pub struct StoreArgs {
     /// A broker's configuration file, for the settings of its object store
     #[arg(short = 'c', long, value_name = "FILE", env = "KETCD_CONFIG")]
     config: Option<PathBuf>,
-    /// A setting of the object store, such as remote.storage.url=s3://BUCKET (repeatable; overrides file and environment)
+    /// A setting of the object store, such as remote.storage.url=s3://BUCKET (repeatable; overrides file and
+    /// environment)
     #[arg(long = "set", value_name = "KEY=VALUE", value_parser = key_value)]
     set: Vec<(String, String)>,
     /// Try only the object store, and connect to no broker
@@ -34,7 +35,8 @@ pub struct StoreArgs {
 }
 
 impl StoreArgs {
-    /// The environment of a client may have variables that no broker would accept. They matter only if they are about the store.
+    /// The environment of a client may have variables that no broker would accept. They matter only if they
+    /// are about the store.
     pub fn load(&self) -> Outcome<StoreConfig> {
         let (settings, mut problems) =
             config::inspect(&load_options(Mode::Broker, self.config.clone(), self.set.clone()));
@@ -46,8 +48,8 @@ impl StoreArgs {
     }
 }
 
-/// The URL of the brokers' store, if it is a folder of a broker on this machine. A broker does not choose where this machine's
-/// credentials are sent, so any other store is only mentioned.
+/// The URL of the brokers' store, if it is a folder of a broker on this machine. A broker does not choose
+/// where this machine's credentials are sent, so any other store is only mentioned.
 pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
     let id = cluster.metadata.brokers.first()?.node_id.0;
     let peer = cluster.broker(id).await.ok()?;
@@ -111,7 +113,8 @@ async fn try_calls(report: &mut Report, probe: &Probe, cluster: Option<&mut Clus
 
 fn check_lifecycle(report: &mut Report, lifecycle: &Lifecycle) {
     if lifecycle.is_versioned && !lifecycle.expires_old_versions {
-        let detail = "the bucket has versioning, so deleted records are kept and paid for, unless a lifecycle rule expires noncurrent versions, all of them";
+        let detail = "the bucket has versioning, so deleted records are kept and paid for, unless a \
+            lifecycle rule expires noncurrent versions, all of them";
         report.warn("store versioning", detail.to_owned());
     }
 
@@ -123,7 +126,8 @@ fn check_lifecycle(report: &mut Report, lifecycle: &Lifecycle) {
         Err(fault(
             cause,
             None,
-            "remove these rules: brokers delete by retention.ms, and stop tiering when their object in store/ is gone",
+            "remove these rules: brokers delete by retention.ms, and stop tiering when their object in \
+             store/ is gone",
         ))
     } else if lifecycle.are_rules_known {
         Ok("none removes objects of the cluster")

@@ -105,7 +105,8 @@ m-1     py      127.0.0.1  3           orders:0-2  -         -     6      orders
         let empty = Group { members: Vec::new(), kind: "classic", epoch: None, ..group() };
         assert_eq!(
             page(&empty, Format::Table),
-            "group billing  classic  Reconciling  protocol consumer  assignor uniform  0 members  coordinator 1\n"
+            "group billing  classic  Reconciling  protocol consumer  assignor uniform  0 members  \
+             coordinator 1\n"
         );
     }
 
@@ -113,7 +114,12 @@ m-1     py      127.0.0.1  3           orders:0-2  -         -     6      orders
     fn group_json_shape_is_stable() {
         assert_eq!(
             serde_json::to_string(&[group()]).unwrap(),
-            r#"[{"group":"billing","type":"consumer","state":"Reconciling","coordinator":1,"protocol_type":"consumer","assignor":"uniform","epoch":7,"assignment_epoch":7,"members":[{"member":"m-1","instance":null,"client":"py","host":"127.0.0.1","rack":null,"epoch":6,"assignment":{"orders":[0,1,2]},"target":{"orders":[0]}}]}]"#
+            concat!(
+                r#"[{"group":"billing","type":"consumer","state":"Reconciling","coordinator":1,"#,
+                r#""protocol_type":"consumer","assignor":"uniform","epoch":7,"assignment_epoch":7,"#,
+                r#""members":[{"member":"m-1","instance":null,"client":"py","host":"127.0.0.1","rack":null,"#,
+                r#""epoch":6,"assignment":{"orders":[0,1,2]},"target":{"orders":[0]}}]}]"#,
+            )
         );
     }
 }

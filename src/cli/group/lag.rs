@@ -15,8 +15,9 @@ Examples:
   ketcd group lag billing --topic orders
   ketcd group lag billing -o json | jq '.[0].lag'
 
-END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of the first unread record. \
-In a share group, COMMITTED is the oldest unfinished record, and LAG counts the unfinished ones.")]
+END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of \
+the first unread record. In a share group, COMMITTED is the oldest unfinished record, and LAG counts the \
+unfinished ones.")]
 pub struct LagArgs {
     /// Names of the groups [default: all]
     #[arg(value_name = "GROUP")]
@@ -169,7 +170,11 @@ total lag: bill 20 or more (3m10s behind)
         group.members.clear();
         assert_eq!(
             serde_json::to_string(&lag_of(&group, &committed, &Lags::new(), &ends)).unwrap(),
-            r#"{"group":"bill","state":"Stable","lag":2,"unknown_partitions":0,"partitions":[{"topic":"hello","partition":0,"committed":1,"end":3,"lag":2,"member":null,"client":null,"host":null,"behind_ms":null}]}"#
+            concat!(
+                r#"{"group":"bill","state":"Stable","lag":2,"unknown_partitions":0,"#,
+                r#""partitions":[{"topic":"hello","partition":0,"committed":1,"end":3,"lag":2,"#,
+                r#""member":null,"client":null,"host":null,"behind_ms":null}]}"#,
+            )
         );
     }
 }

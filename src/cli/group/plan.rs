@@ -45,7 +45,8 @@ fn datetime(text: &str) -> Result<Millis, String> {
 }
 
 impl SeekTarget {
-    /// The offsets to commit in `partitions` of topic `name` (all, if empty). Offsets outside of the log are moved to its nearer end.
+    /// The offsets to commit in `partitions` of topic `name` (all, if empty). Offsets outside of the log are
+    /// moved to its nearer end.
     pub async fn moves(
         &self,
         cluster: &mut Cluster,

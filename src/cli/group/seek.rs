@@ -16,7 +16,8 @@ Examples:
   ketcd group seek billing --all-topics --to-datetime 2026-01-31T12:00:00Z --yes
   ketcd group seek billing --topic orders --by-duration 90m
 
-An offset before the start or after the end of the log is replaced by the start or the end. The group must have no members.")]
+An offset before the start or after the end of the log is replaced by the start or the end. The group must \
+have no members.")]
 pub struct SeekArgs {
     /// Name of the group
     #[arg(value_name = "GROUP")]

@@ -67,7 +67,11 @@ pub struct AclsArgs {
     #[arg(long, requires = "producer")]
     idempotent: bool,
     /// The operations that a consumer needs
-    #[arg(long, requires_all = ["topic", "group", "whom"], conflicts_with_all = ["operation", "deny_principal"])]
+    #[arg(
+        long,
+        requires_all = ["topic", "group", "whom"],
+        conflicts_with_all = ["operation", "deny_principal"]
+    )]
     consumer: bool,
     /// List only the ACLs of this principal
     #[arg(long, value_name = "User:NAME", conflicts_with_all = ["add", "remove"])]

@@ -1,4 +1,5 @@
-//! `kafka-broker-api-versions`, `kafka-cluster cluster-id`, `kafka-metadata-quorum describe --status` and `cub kafka-ready`.
+//! `kafka-broker-api-versions`, `kafka-cluster cluster-id`, `kafka-metadata-quorum describe --status` and
+//! `cub kafka-ready`.
 
 use std::time::Duration;
 
@@ -10,7 +11,8 @@ use ketcd_protocol::apis;
 use super::connection::{API_TIMEOUT, ServerArgs};
 use crate::prelude::*;
 
-/// A health check has only a few seconds, and an advertised address may be one for clients outside of the container.
+/// A health check has only a few seconds, and an advertised address may be one for clients outside of the
+/// container.
 const BROKER_TIMEOUT: Duration = Duration::from_secs(2);
 
 #[derive(Debug, clap::Args)]

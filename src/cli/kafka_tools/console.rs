@@ -127,8 +127,8 @@ fn key_separator<'a>(properties: &'a [(String, String)], switch: &str) -> Outcom
     Ok(has_keys.then_some(separator))
 }
 
-/// The Java client lets the broker create a missing topic, or waits until another client creates it. It uses the partitions that have a
-/// leader.
+/// The Java client lets the broker create a missing topic, or waits until another client creates it. It uses
+/// the partitions that have a leader.
 async fn until_topic_has_leader(cluster: &mut Cluster, name: &str, limit: Duration) -> Outcome {
     retry(Some(limit), async || {
         for topic in &cluster.refresh(Some(&[name]), true).await?.topics {

@@ -1,4 +1,5 @@
-//! `ketcd kafka-tool NAME`: what health checks and topic jobs call in Kafka's images, with the output and the exit codes of those tools.
+//! `ketcd kafka-tool NAME`: what health checks and topic jobs call in Kafka's images, with the output and the
+//! exit codes of those tools.
 //!
 //! An option that is not implemented is an error, because a script would take another output for its answer.
 

@@ -35,13 +35,26 @@ pub struct TopicsArgs {
     #[arg(long)]
     topic: Option<String>,
     /// Number of partitions
-    #[arg(long, value_parser = clap::value_parser!(i32).range(1..), conflicts_with_all = ["list", "describe", "delete"])]
+    #[arg(
+        long,
+        value_parser = clap::value_parser!(i32).range(1..),
+        conflicts_with_all = ["list", "describe", "delete"]
+    )]
     partitions: Option<i32>,
     /// Number of replicas
-    #[arg(long, value_parser = clap::value_parser!(i16).range(1..), conflicts_with_all = ["list", "describe", "delete", "alter"])]
+    #[arg(
+        long,
+        value_parser = clap::value_parser!(i16).range(1..),
+        conflicts_with_all = ["list", "describe", "delete", "alter"]
+    )]
     replication_factor: Option<i16>,
     /// A setting of the new topic (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value, conflicts_with_all = ["list", "describe", "delete", "alter"])]
+    #[arg(
+        long,
+        value_name = "KEY=VALUE",
+        value_parser = key_value,
+        conflicts_with_all = ["list", "describe", "delete", "alter"]
+    )]
     config: Vec<(String, String)>,
     /// A topic that exists is no error
     #[arg(long, overrides_with = "if_not_exists")]

@@ -1,5 +1,6 @@
-//! `ketcd log`: inspects a partition's files without a broker. The format is Kafka's, so this works on Kafka's directories too. Every
-//! command but `repair` only reads, and is safe while a broker writes; the last batch of the active segment may then be incomplete.
+//! `ketcd log`: inspects a partition's files without a broker. The format is Kafka's, so this works on
+//! Kafka's directories too. Every command but `repair` only reads, and is safe while a broker writes; the
+//! last batch of the active segment may then be incomplete.
 //!
 //! Read first: [`ketcd_protocol::records::segment_reader`], then [`verify`].
 
@@ -39,8 +40,8 @@ pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
     })
 }
 
-/// The segments in `path`: the file itself, those of a partition's directory, or those of all partitions in a data directory, sorted by
-/// name. Fails with `help` if there is none.
+/// The segments in `path`: the file itself, those of a partition's directory, or those of all partitions in a
+/// data directory, sorted by name. Fails with `help` if there is none.
 fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
     let cannot = |error| Error::cannot_read(path, &error);
     if !read::is_directory(path) {

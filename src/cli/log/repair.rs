@@ -16,9 +16,10 @@ Examples:
   ketcd log repair ketcd-data/orders-0
   ketcd log repair ketcd-data/orders-0 --execute
 
-Use it only if no other replica has the records. Otherwise brokers repair their logs automatically. The records in damaged batches are \
-lost; all others keep their offsets. The old segments remain beside the new ones as *.log.damaged, those of a second repair as \
-*.log.damaged.2. Run as root, it switches to the owner of the directory.")]
+Use it only if no other replica has the records. Otherwise brokers repair their logs automatically. The \
+records in damaged batches are lost; all others keep their offsets. The old segments remain beside the new \
+ones as *.log.damaged, those of a second repair as *.log.damaged.2. Run as root, it switches to the owner of \
+the directory.")]
 pub struct RepairArgs {
     /// A partition's directory
     #[arg(value_name = "DIR")]
@@ -84,14 +85,16 @@ pub async fn run(args: RepairArgs) -> Outcome {
     })?;
     if let Some(patch) = patches.iter().find(|patch| patch.may_lose_marker) {
         message!(
-            "warning: a transaction was open at offset {}, and its commit or abort may be lost: see docs/failures.md#records-are-corrupt",
+            "warning: a transaction was open at offset {}, and its commit or abort may be lost: see \
+             docs/failures.md#records-are-corrupt",
             patch.hole.offsets.start
         );
     }
 
     if !found.is_empty() {
         message!(
-            "warning: a repaired log never fetches these records again. If another replica has them, start the broker instead"
+            "warning: a repaired log never fetches these records again. If another replica has them, start \
+             the broker instead"
         );
     }
 

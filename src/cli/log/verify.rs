@@ -1,4 +1,5 @@
-//! `ketcd log verify`: checks every batch (CRC, order of offsets, order of epochs, records) and every index entry against its segment.
+//! `ketcd log verify`: checks every batch (CRC, order of offsets, order of epochs, records) and every index
+//! entry against its segment.
 
 use std::collections::VecDeque;
 use std::path::{Path, PathBuf};
@@ -83,7 +84,8 @@ fn verify(files: &[PathBuf], args: &VerifyArgs) -> Outcome<Vec<SegmentReport>> {
     Ok(verdicts)
 }
 
-/// What a broker and `ketcd log repair` find in the log. A file that cannot be read is reported when its batches are.
+/// What a broker and `ketcd log repair` find in the log. A file that cannot be read is reported when its
+/// batches are.
 fn holes_of(directory: &Path, allows_gaps: bool) -> Vec<Hole> {
     let find = || {
         let partition = Volume::open(directory).ok()?;

@@ -28,7 +28,8 @@ The file contains the SCRAM credentials of users: only its owner may read it. Re
 Every broker also keeps such a file in the first of its log.dirs, at most a few seconds old; with many \
 topics, later changes are in ketcd-metadata-changes beside it.")]
 pub struct BackupArgs {
-    /// The file to write; in a directory, each backup gets its own file. With --every or --keep, a missing path becomes a directory
+    /// The file to write; in a directory, each backup gets its own file. With --every or --keep, a missing
+    /// path becomes a directory
     #[arg(value_name = "FILE|DIR")]
     to: PathBuf,
     /// Repeat after this time, until the command is stopped
@@ -77,7 +78,8 @@ async fn write_one(args: &BackupArgs) -> Outcome {
     }
 }
 
-/// Begins with the revision. Other clusters in this etcd, and this one after a restore, may have backups of the same revision.
+/// Begins with the revision. Other clusters in this etcd, and this one after a restore, may have backups of
+/// the same revision.
 fn name_of(backup: &Backup) -> String {
     format!("{FILE_NAME}.{}.{}.{}", backup.revision, backup.cluster_id, backup.taken_ms)
 }
@@ -91,8 +93,8 @@ fn remove_old(directory: &Path, newest: &Backup, keep: u32) -> io::Result<()> {
     backups_in(directory, is_older)?.iter().skip(kept).try_for_each(|(path, _)| small_file::remove(path))
 }
 
-/// The wanted backups in a directory with their cluster ids, the last one first. The time counts, not the revision: an etcd that was restored
-/// or replaced begins again with lower revisions.
+/// The wanted backups in a directory with their cluster ids, the last one first. The time counts, not the
+/// revision: an etcd that was restored or replaced begins again with lower revisions.
 fn backups_in(directory: &Path, is_wanted: impl Fn(&Backup) -> bool) -> io::Result<Vec<(PathBuf, String)>> {
     let volume = Volume::open(directory)?;
     let is_backup = |name: &str| {
@@ -162,7 +164,8 @@ mod tests {
         let backup = |cluster: &str, revision, taken_ms| {
             Backup::new(ClusterValue::new(cluster.to_owned(), 0), revision, taken_ms)
         };
-        // The last one is newer: etcd was restored. The first one has the name that an earlier version gave it.
+        // The last one is newer: etcd was restored. The first one has the name that an earlier version gave
+        // it.
         let backups = [("one", 900, 10), ("one", 901, 20), ("other", 901, 5), ("one", 7, 30)];
         let backups = backups.map(|(cluster, revision, taken_ms)| backup(cluster, revision, taken_ms));
         let names: Vec<String> = ["ketcd-metadata.900".to_owned()]

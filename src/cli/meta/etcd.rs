@@ -15,7 +15,8 @@ pub(super) const DEV_CLUSTER: &str = "dev";
 /// How to reach the metadata of a cluster.
 #[derive(Debug, Clone, Default, clap::Args)]
 pub struct EtcdArgs {
-    /// Addresses of the etcd servers, separated by commas; the default is the embedded etcd of `ketcd dev` [default: http://127.0.0.1:9292]
+    /// Addresses of the etcd servers, separated by commas; the default is the embedded etcd of `ketcd dev`
+    /// [default: http://127.0.0.1:9292]
     #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS")]
     pub(super) endpoints: Option<String>,
     /// Name of the cluster: its keys are under /ketcd/NAME [default: dev]

@@ -22,11 +22,14 @@ const ADMITTED_WITHIN: Duration = Duration::from_secs(60);
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
-  ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd http://etcd-0:2379,http://etcd-1:2379 && etcd --config-file etcd.yaml
-  ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd https://etcd-0:2379,https://etcd-1:2379 --ca ca.pem
+  ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd http://etcd-0:2379,http://etcd-1:2379 && \
+etcd --config-file etcd.yaml
+  ketcd meta join --settings \"$SETTINGS\" --to etcd.yaml --etcd https://etcd-0:2379,https://etcd-1:2379 \
+--ca ca.pem
 
-A member without data that ran before is removed from the cluster and added again. The same is done for a member that has founded a new cluster by mistake. \
-The cluster is new if no member responds although the hosts of most members in initial-cluster can be reached.")]
+A member without data that ran before is removed from the cluster and added again. The same is done for a \
+member that has founded a new cluster by mistake. The cluster is new if no member responds although the \
+hosts of most members in initial-cluster can be reached.")]
 pub struct JoinArgs {
     /// The configuration of the member in etcd's YAML, with data-dir and initial-advertise-peer-urls
     #[arg(long, value_name = "TEXT")]
@@ -85,7 +88,8 @@ async fn join(
     let others = others(initial_cluster, peer_url);
     let mut is_waiting = false;
     let admit = async || {
-        // This comes first: the silence of the members says something only if the network has worked before they were asked.
+        // This comes first: the silence of the members says something only if the network has worked before
+        // they were asked.
         let reached = reach_majority(&others, etcd.timeout).await;
         let state = members.admit(peer_url, has_started).await.map_err(|error| etcd.error(&error))?;
         let InitialState::New = state else { return Ok(state) };
@@ -112,7 +116,8 @@ async fn join(
     Ok(state)
 }
 
-/// A `HOST:PORT` of each other member in etcd's `initial-cluster`. Those with Unix sockets are on this host, and are left out.
+/// A `HOST:PORT` of each other member in etcd's `initial-cluster`. Those with Unix sockets are on this host,
+/// and are left out.
 fn others<'s>(initial_cluster: &'s str, own_urls: &str) -> Vec<&'s str> {
     let members = || initial_cluster.split(',').filter_map(|member| member.split_once('='));
     let own = members().find(|(_, url)| own_urls.split(',').any(|own| own == *url)).map(|(name, _)| name);
@@ -123,7 +128,8 @@ fn others<'s>(initial_cluster: &'s str, own_urls: &str) -> Vec<&'s str> {
     addresses.collect::<BTreeMap<_, _>>().into_values().collect()
 }
 
-/// Succeeds if this member and those whose hosts it reaches are a majority. Then a cluster that works has a member on one of these hosts.
+/// Succeeds if this member and those whose hosts it reaches are a majority. Then a cluster that works has a
+/// member on one of these hosts.
 async fn reach_majority(others: &[&str], timeout: Duration) -> Result<(), String> {
     let tries = others.iter().map(|address| async move {
         match net::probe(address, timeout).await {

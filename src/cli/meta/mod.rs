@@ -34,7 +34,8 @@ commands! {
         Backup(backup::BackupArgs) => backup::backup,
         /// Restore the metadata in etcd from the brokers' metadata copies, a backup, or the bucket
         Restore(restore::RestoreArgs) => restore::restore,
-        /// Write the configuration of an etcd member before it starts; a member that has lost its data is added to the etcd cluster again
+        /// Write the configuration of an etcd member before it starts; a member that has lost its data is
+        /// added to the etcd cluster again
         Join(join::JoinArgs) => join::run,
     }
 }
@@ -80,13 +81,15 @@ Examples:
   ketcd meta copy --data ./ketcd-data --etcd http://etcd-0:2379 --cluster prod
   ketcd meta copy --data /var/lib/ketcd --etcd https://etcd:2379 --ca /etc/etcd/ca.pem
 
-Stop the broker first. Then start it on the same data, with etcd.endpoints and cluster.name as in this command. It keeps \
-its topics, records and groups, and other brokers can join. The file of the embedded etcd remains as metadata.copied.redb.")]
+Stop the broker first. Then start it on the same data, with etcd.endpoints and cluster.name as in this \
+command. It keeps its topics, records and groups, and other brokers can join. The file of the embedded etcd \
+remains as metadata.copied.redb.")]
 pub struct CopyArgs {
     /// Directory of `ketcd dev`, or the first of log.dirs of a broker with etcd.endpoints=embedded
     #[arg(long, value_name = "DIR", env = "KETCD_DATA", default_value = "./ketcd-data")]
     data: PathBuf,
-    /// Succeed even if the directory has no embedded etcd, or if its metadata was copied before; this is for init containers
+    /// Succeed even if the directory has no embedded etcd, or if its metadata was copied before; this is for
+    /// init containers
     #[arg(long)]
     if_exists: bool,
     /// Prefix of the keys in the embedded etcd, if it is not /ketcd/NAME

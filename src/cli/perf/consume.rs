@@ -21,12 +21,18 @@ pub struct ConsumeArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 1 << 20)]
     fetch_bytes: i32,
     /// Number of connections, which are distributed over the partitions
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=10_000)
+    )]
     connections: u32,
     /// Check the CRC of every batch
     #[arg(long)]
     check_crc: bool,
-    /// Start at the end of the topic and wait for new records; by default, the existing records are read again and again
+    /// Start at the end of the topic and wait for new records; by default, the existing records are read
+    /// again and again
     #[arg(long)]
     follow: bool,
     /// Stop after this many measured records instead of after --duration

@@ -1,4 +1,5 @@
-//! `ketcd perf e2e`: sends records at a steady rate and measures the time until each is acknowledged and until a consumer receives it.
+//! `ketcd perf e2e`: sends records at a steady rate and measures the time until each is acknowledged and
+//! until a consumer receives it.
 
 use ketcd_admin::client::offsets::END;
 use ketcd_admin::client::records::Acks;

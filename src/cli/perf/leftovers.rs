@@ -1,7 +1,8 @@
 //! Bounds the records that a run leaves in the default topic, and tells the user where they are.
 //!
-//! A run of ten seconds can write several gigabytes. The default topic gets a retention by size, which also limits a long or a killed
-//! run. Brokers apply it only every five minutes, so a run that ends also deletes its older records itself.
+//! A run of ten seconds can write several gigabytes. The default topic gets a retention by size, which also
+//! limits a long or a killed run. Brokers apply it only every five minutes, so a run that ends also deletes
+//! its older records itself.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +17,8 @@ use crate::prelude::*;
 
 /// A run keeps this much of each partition, for `ketcd perf consume`.
 const KEPT_BYTES: u64 = 64 << 20;
-/// The settings of a bounded topic. The retention is above what a run keeps, so that it deletes nothing under a later consumer.
+/// The settings of a bounded topic. The retention is above what a run keeps, so that it deletes nothing under
+/// a later consumer.
 const BOUNDS: [(&str, &str); 3] =
     [("retention.bytes", "201326592"), ("segment.bytes", "67108864"), ("file.delete.delay.ms", "0")];
 
@@ -29,7 +31,8 @@ pub struct Leftovers {
 }
 
 impl Leftovers {
-    /// Creates the topic if it is missing. `keeps_all`: the user has asked for a number of records, which must all stay.
+    /// Creates the topic if it is missing. `keeps_all`: the user has asked for a number of records, which
+    /// must all stay.
     pub async fn prepare(cluster: &mut Cluster, args: &RunArgs, keeps_all: bool) -> Outcome<Self> {
         let is_default = args.topic == DEFAULT_TOPIC;
         let is_own = is_default || cluster.topic(&args.topic).await.is_err();
@@ -87,7 +90,8 @@ impl Leftovers {
     }
 }
 
-/// Gives the default topic its bounds, or removes those of an earlier run. Returns whether the topic is bounded now.
+/// Gives the default topic its bounds, or removes those of an earlier run. Returns whether the topic is
+/// bounded now.
 async fn set_bounds(cluster: &mut Cluster, args: &RunArgs, keeps_all: bool) -> Outcome<bool> {
     let resource = Resource::Topic(args.topic.clone());
     let mut present = cluster.describe_configs(&resource).await?;

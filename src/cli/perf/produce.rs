@@ -22,8 +22,8 @@ Examples:
   ketcd perf produce --record-size 100 --batch-bytes 1 --connections 32   # small requests
   ketcd perf produce --rate 1000 --batch-bytes 1 --baseline -o json       # latency, open loop
 
-The topic ketcd-perf keeps the last 64 MiB of each partition, for ketcd perf consume. With --records, or with a retention \
-such as -c retention.ms=1d, it keeps all records.")]
+The topic ketcd-perf keeps the last 64 MiB of each partition, for ketcd perf consume. With --records, or \
+with a retention such as -c retention.ms=1d, it keeps all records.")]
 pub struct ProduceArgs {
     /// Bytes per record value
     #[arg(long, alias = "records-size", value_name = "BYTES", default_value_t = 1024)]
@@ -32,10 +32,20 @@ pub struct ProduceArgs {
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 10)]
     batch_bytes: usize,
     /// Number of connections, which are distributed over the partitions
-    #[arg(long, value_name = "N", default_value_t = 1, value_parser = clap::value_parser!(u32).range(1..=10_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 1,
+        value_parser = clap::value_parser!(u32).range(1..=10_000)
+    )]
     connections: u32,
     /// Maximum number of in-flight requests per connection
-    #[arg(long, value_name = "N", default_value_t = 5, value_parser = clap::value_parser!(u32).range(1..=100_000))]
+    #[arg(
+        long,
+        value_name = "N",
+        default_value_t = 5,
+        value_parser = clap::value_parser!(u32).range(1..=100_000)
+    )]
     inflight: u32,
     /// Acknowledgements to wait for: 0, 1 or all
     #[arg(long, value_name = "ACKS", default_value = "1", hide_possible_values = true, value_parser = acks())]

@@ -133,7 +133,8 @@ impl Report {
             let or_none =
                 |number: Option<f64>| number.map_or_else(|| "-".to_owned(), |number| number.to_string());
             page += &format!(
-                "broker {}: {} CPU-s (user {}, system {})  {} CPU-s/GB  {} requests/CPU-s  rss {} -> {} (own {})  {} threads\n",
+                "broker {}: {} CPU-s (user {}, system {})  {} CPU-s/GB  {} requests/CPU-s  rss {} -> {} (own \
+                 {})  {} threads\n",
                 process.pid,
                 process.cpu_seconds,
                 process.user_seconds,
@@ -150,7 +151,8 @@ impl Report {
     }
 }
 
-/// Measures the connections, and prints the report of `command`. `settings` are the options that define the run.
+/// Measures the connections, and prints the report of `command`. `settings` are the options that define the
+/// run.
 pub async fn measure(
     run: &Run,
     command: &'static str,

@@ -1,5 +1,6 @@
-//! `ketcd perf transactions`: producers that write transactions one after another. A transaction writes to every partition of the topic, then
-//! commits. Uses the protocol with a new epoch for each transaction (KIP-890), so Kafka 4 or ketcd is needed.
+//! `ketcd perf transactions`: producers that write transactions one after another. A transaction writes to
+//! every partition of the topic, then commits. Uses the protocol with a new epoch for each transaction
+//! (KIP-890), so Kafka 4 or ketcd is needed.
 
 use ketcd_perf::run::Run;
 use ketcd_perf::transactions::Producer;

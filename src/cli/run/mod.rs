@@ -28,7 +28,8 @@ use super::config::{load_options, refuse};
 use super::prelude::*;
 use super::signals::StopSignals;
 
-/// Makes the routes of the web UI, for a broker that is set when it has started. That UI is a higher layer: it shows the JSON of commands.
+/// Makes the routes of the web UI, for a broker that is set when it has started. That UI is a higher layer:
+/// it shows the JSON of commands.
 pub type WebUi = fn(Arc<OnceLock<Arc<Broker>>>) -> axum::Router;
 
 /// The time after which the tasks of a broker that is ready have made their first round.
@@ -112,7 +113,8 @@ pub fn load(options: &LoadOptions, level: Option<String>) -> Outcome<(Config, Lo
     Ok((config, log))
 }
 
-/// Starts the broker on this thread's runtime, calls `ready`, and stops the broker when `stop` returns a signal.
+/// Starts the broker on this thread's runtime, calls `ready`, and stops the broker when `stop` returns a
+/// signal.
 async fn run(
     config: Config,
     web_ui: WebUi,
@@ -187,9 +189,12 @@ pub fn start_error(error: &anyhow::Error) -> Error {
             MetadataError::Unreachable { .. } => Error::new(ErrorKind::Unreachable, text).help(
                 "start etcd, or set etcd.endpoints to where it runs (embedded: one inside this process)",
             ),
-            MetadataError::Refused { .. } => config(text)
-                .help("check etcd.user, etcd.password and the role of that user in etcd")
-                .help("with etcd.user, etcd needs authentication: etcdctl auth enable (docs/etcd.md#tls-and-authentication)"),
+            MetadataError::Refused { .. } => {
+                config(text).help("check etcd.user, etcd.password and the role of that user in etcd").help(
+                    "with etcd.user, etcd needs authentication: etcdctl auth enable \
+                     (docs/etcd.md#tls-and-authentication)",
+                )
+            }
             passing if passing.retriable() => Error::new(ErrorKind::Temporary, text),
             _ => config(text),
         };
@@ -204,18 +209,24 @@ pub fn start_error(error: &anyhow::Error) -> Error {
     if let Some(embedded) = error.downcast_ref::<StartError>() {
         return match embedded {
             StartError::Listen { .. } => config(text).help(
-                "another port for it: --set etcd.embedded.listen=127.0.0.1:0 (ketcd dev --port P takes P+200)",
+                "another port for it: --set etcd.embedded.listen=127.0.0.1:0 (ketcd dev --port P \
+                 takes P+200)",
             ),
             StartError::NotLoopback { .. } | StartError::File(_) => config(text),
             StartError::Died => Error::new(ErrorKind::Internal, text),
         };
     }
     match error.downcast_ref::<OpenError>() {
-        Some(OpenError::Mismatch { key: "pod", .. }) => config(text)
-            .help("give each pod the volumes that it had")
-            .help("if the StatefulSet was renamed, or its volumes were moved, on purpose: log.dirs.accept.moved=true"),
+        Some(OpenError::Mismatch { key: "pod", .. }) => {
+            config(text).help("give each pod the volumes that it had").help(
+                "if the StatefulSet was renamed, or its volumes were moved, on purpose: \
+                 log.dirs.accept.moved=true",
+            )
+        }
         Some(OpenError::NoDirectory { .. } | OpenError::Io { .. }) => config(text)
-            .help("log.dirs must be writable for this user, on a disk that works and is not mounted read-only")
+            .help(
+                "log.dirs must be writable for this user, on a disk that works and is not mounted read-only",
+            )
             .help("in a pod: mount a volume there without readOnly, and set fsGroup")
             .help("another directory: --set log.dirs=DIR, or ketcd dev --data DIR"),
         Some(_) => config(text).help("another directory: ketcd dev --data DIR"),

@@ -17,8 +17,8 @@ pub fn check_log_dirs(options: &LoadOptions) -> Outcome {
     directories.iter().try_for_each(|directory| check_current(directory, options.mode))
 }
 
-/// Refuses the first start on an adoption that is outdated. Later starts only warn, because both directories have records of their own
-/// by then. So does `ketcd dev`, which may try a copy while Kafka serves again.
+/// Refuses the first start on an adoption that is outdated. Later starts only warn, because both directories
+/// have records of their own by then. So does `ketcd dev`, which may try a copy while Kafka serves again.
 pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
     let is_first_start = mode != Mode::Dev && !read::exists(&directory.join(backup::FILE_NAME));
     let accept = format!("remove {}, and start again", directory.join(ADOPTED_FILE).display());
@@ -32,7 +32,10 @@ pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
         match old.was_used_again() {
             Ok(true) if is_first_start => {
                 return Err(Error::new(ErrorKind::InvalidConfig, used)
-                    .help("if no broker of ketcd has served yet, adopt all brokers again, with new directories and an empty etcd")
+                    .help(
+                        "if no broker of ketcd has served yet, adopt all brokers again, with new directories \
+                         and an empty etcd",
+                    )
                     .help(format!("otherwise that would lose the records that ketcd has got: {accept}")));
             }
             Ok(true) => message!("warning: {used}"),

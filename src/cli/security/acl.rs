@@ -67,8 +67,9 @@ Examples:
   ketcd acl add --user alice --group billing- --prefixed --operation read
   ketcd acl add --user '*' --topic secret --operation all --deny
 
-Operations: all, read, write, create, delete, alter, describe, cluster-action, describe-configs, alter-configs, \
-idempotent-write. A consumer needs read on its topics and its group, a producer write on its topics.")]
+Operations: all, read, write, create, delete, alter, describe, cluster-action, describe-configs, \
+alter-configs, idempotent-write. A consumer needs read on its topics and its group, a producer write on its \
+topics.")]
 pub struct AddArgs {
     /// User; * for all
     #[arg(long, value_name = "USER", value_parser = user)]
@@ -109,7 +110,8 @@ pub struct ListArgs {
 /// Options of `ketcd acl delete`.
 #[derive(Debug, clap::Args)]
 #[command(
-    after_help = "Examples:\n  ketcd acl delete --user alice\n  ketcd acl delete --user alice --topic orders --yes"
+    after_help = "Examples:\n  ketcd acl delete --user alice\n  ketcd acl delete --user alice --topic \
+        orders --yes"
 )]
 pub struct DeleteArgs {
     /// Delete the ACLs of this user

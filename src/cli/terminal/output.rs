@@ -1,4 +1,5 @@
-//! The one place that prints: tables for people and JSON for programs on stdout, messages on stderr. Control characters are escaped.
+//! The one place that prints: tables for people and JSON for programs on stdout, messages on stderr. Control
+//! characters are escaped.
 
 use std::borrow::Cow;
 use std::fmt::Display;
@@ -157,8 +158,8 @@ impl Table {
         self
     }
 
-    /// Adds a row: a JSON array with one cell for each heading. Lists in it get commas. Cells are escaped here already, because
-    /// that changes their width.
+    /// Adds a row: a JSON array with one cell for each heading. Lists in it get commas. Cells are escaped
+    /// here already, because that changes their width.
     pub fn row(&mut self, cells: &Value) {
         let text = |cell| {
             Some(printable(&plain(cell)).into_owned())
@@ -216,7 +217,8 @@ impl Table {
     }
 }
 
-/// Narrows the widest columns until all fit into `total` with their gaps, but none below [`COLUMN_WIDTH_MIN`].
+/// Narrows the widest columns until all fit into `total` with their gaps, but none below
+/// [`COLUMN_WIDTH_MIN`].
 fn fit(widths: &mut [usize], total: usize) {
     let needed = widths.iter().sum::<usize>() + GAP * widths.len().saturating_sub(1);
     for _ in total..needed {
@@ -283,7 +285,8 @@ impl Progress {
     }
 }
 
-/// The state of a broker or of a replica's data in Kafka's terms. `-o plain` keeps the values of `-o json`, because scripts read them.
+/// The state of a broker or of a replica's data in Kafka's terms. `-o plain` keeps the values of `-o json`,
+/// because scripts read them.
 pub fn state_label(state: &str, format: Format) -> &str {
     match state {
         _ if format == Format::Plain => state,

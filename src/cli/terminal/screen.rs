@@ -1,5 +1,5 @@
-//! Text that may be printed. Names, messages and paths come from clients, brokers and files: within a line, they can neither control a
-//! terminal nor begin another line.
+//! Text that may be printed. Names, messages and paths come from clients, brokers and files: within a line,
+//! they can neither control a terminal nor begin another line.
 
 use std::fmt::Display;
 use std::ops::{Add, AddAssign, Deref};

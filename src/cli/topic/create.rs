@@ -98,7 +98,8 @@ pub async fn create(
     ended
 }
 
-/// Warns of each new topic that cannot take writes with `acks=all` yet, or that would stop taking them without one more broker.
+/// Warns of each new topic that cannot take writes with `acks=all` yet, or that would stop taking them
+/// without one more broker.
 async fn warn_of_few_replicas(cluster: &mut Cluster, topics: impl Iterator<Item = &CreatableTopicResult>) {
     // The topics exist, so the command succeeds also if it cannot find out whether to warn.
     let Ok(running) = cluster.brokers().await else { return };

@@ -27,7 +27,8 @@ pub struct DeleteArgs {
     /// Delete the topic with this id (repeatable)
     #[arg(long = "id", value_name = "ID", allow_hyphen_values = true)]
     ids: Vec<TopicId>,
-    /// Delete the logs at once, so that ketcd topic undelete cannot bring back this topic or earlier topics of that name
+    /// Delete the logs at once, so that ketcd topic undelete cannot bring back this topic or earlier topics
+    /// of that name
     #[arg(long)]
     now: bool,
     /// Do not ask for confirmation
@@ -111,7 +112,8 @@ pub fn size_line(what: &str, partitions: usize, bytes: Option<u64>) -> String {
     format!("{what}: {}, {size}", count(partitions, "partition"))
 }
 
-/// One line for each topic that these names and ids mean. A client may delete what it may not describe, so what is unknown is left out.
+/// One line for each topic that these names and ids mean. A client may delete what it may not describe, so
+/// what is unknown is left out.
 async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> Vec<String> {
     let mut topics = cluster.all_topics().await.map(|all| all.topics.clone()).unwrap_or_default();
     topics.retain(|topic| {
@@ -148,7 +150,8 @@ async fn describe(cluster: &mut Cluster, names: &[String], ids: &[TopicId]) -> V
     lines
 }
 
-/// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and report the topics as unknown.
+/// Makes the deletion of these topics final, where the cluster has kept them. Others have nothing left, and
+/// report the topics as unknown.
 pub(crate) async fn purge_deleted(cluster: &mut Cluster, response: &DeleteTopicsResponse) -> Outcome {
     let deleted = response.responses.iter().filter(|result| result.error_code == ErrorCode::None.code());
     let ids: Vec<TopicId> = deleted.filter_map(|result| TopicId::new(result.topic_id)).collect();

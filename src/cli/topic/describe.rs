@@ -142,7 +142,12 @@ retention.ms  1000
     fn topic_json_shape_is_stable() {
         assert_eq!(
             serde_json::to_string(&[topic()]).unwrap(),
-            r#"[{"name":"orders","id":"ASNFZ4mrze_-3LqYdlQyEA","internal":false,"replication_factor":2,"partitions":[{"partition":0,"leader":1,"leader_epoch":4,"replicas":[1,2],"isr":[1],"offline_replicas":[],"start_offset":3,"end_offset":10}],"configs":{"retention.ms":"1000"}}]"#
+            concat!(
+                r#"[{"name":"orders","id":"ASNFZ4mrze_-3LqYdlQyEA","internal":false,"replication_factor":2,"#,
+                r#""partitions":[{"partition":0,"leader":1,"leader_epoch":4,"replicas":[1,2],"isr":[1],"#,
+                r#""offline_replicas":[],"start_offset":3,"end_offset":10}],"#,
+                r#""configs":{"retention.ms":"1000"}}]"#,
+            )
         );
     }
 }

@@ -1,4 +1,5 @@
-//! `ketcd topic`: topics and their records, over Kafka's protocol. Read first: [`create`], then [`produce`] and [`consume`].
+//! `ketcd topic`: topics and their records, over Kafka's protocol. Read first: [`create`], then [`produce`]
+//! and [`consume`].
 
 pub mod alter;
 pub mod consume;

@@ -1,4 +1,5 @@
-//! `ketcd topic produce`: writes one record for each line of stdin or a file, or the whole input as one record.
+//! `ketcd topic produce`: writes one record for each line of stdin or a file, or the whole input as one
+//! record.
 
 use std::io::{IsTerminal as _, Read};
 use std::path::Path;
@@ -26,7 +27,8 @@ Examples:
   ketcd topic produce orders -f orders.txt -k : -z zstd -H source=import      # lines of KEY:VALUE
   ketcd topic consume a --from start -e -o json | ketcd topic produce b -i json
 
-Each line is a record; `--whole -f order.json` sends a file as one record. Records with a key go to the same partition as with Java clients (murmur2).")]
+Each line is a record; `--whole -f order.json` sends a file as one record. Records with a key go to the same \
+partition as with Java clients (murmur2).")]
 pub struct ProduceArgs {
     /// Name of the topic
     #[arg(value_name = "TOPIC")]
@@ -38,16 +40,34 @@ pub struct ProduceArgs {
     #[arg(long, conflicts_with_all = ["key_separator", "escaped_separator"])]
     whole: bool,
     /// json: lines as `ketcd topic consume -o json` prints them, with key, value, headers and timestamp
-    #[arg(short = 'i', long, value_name = "plain|json", value_enum, hide_possible_values = true, conflicts_with_all = ["key_separator", "key", "null"])]
+    #[arg(
+        short = 'i',
+        long,
+        value_name = "plain|json",
+        value_enum,
+        hide_possible_values = true,
+        conflicts_with_all = ["key_separator", "key", "null"]
+    )]
     input: Option<RecordFormat>,
     /// With -i json: write each record to the partition that its line names
     #[arg(long, requires = "input", conflicts_with = "partition")]
     keep_partitions: bool,
     /// Split each line at the first SEP into key and value
-    #[arg(short = 'k', long, value_name = "SEP", conflicts_with = "key", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    #[arg(
+        short = 'k',
+        long,
+        value_name = "SEP",
+        conflicts_with = "key",
+        value_parser = clap::builder::NonEmptyStringValueParser::new()
+    )]
     key_separator: Option<String>,
     /// The same with escapes such as \t, as in kcat
-    #[arg(short = 'K', value_name = "SEP", conflicts_with_all = ["key_separator", "key", "input"], value_parser = unescaped)]
+    #[arg(
+        short = 'K',
+        value_name = "SEP",
+        conflicts_with_all = ["key_separator", "key", "input"],
+        value_parser = unescaped
+    )]
     escaped_separator: Option<Box<[u8]>>,
     /// Key of all records
     #[arg(long, value_name = "KEY")]
@@ -65,7 +85,13 @@ pub struct ProduceArgs {
     #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec)]
     compression: Codec,
     /// Acknowledgements to wait for: 0, 1 or all
-    #[arg(long, value_name = "ACKS", default_value = "all", hide_possible_values = true, value_parser = acks())]
+    #[arg(
+        long,
+        value_name = "ACKS",
+        default_value = "all",
+        hide_possible_values = true,
+        value_parser = acks()
+    )]
     acks: Acks,
     /// Maximum size of a batch, in bytes before compression
     #[arg(long, value_name = "BYTES", default_value_t = 256 << 10)]
@@ -169,7 +195,8 @@ impl ProduceArgs {
             self.key_separator.as_ref().filter(|text| text.contains(char::is_alphanumeric))
         {
             message!(
-                "warning: -k is the separator: each line is split at {separator:?} into key and value; --key gives all records one key"
+                "warning: -k is the separator: each line is split at {separator:?} into key and value; --key \
+                 gives all records one key"
             );
         }
     }

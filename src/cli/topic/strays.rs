@@ -18,9 +18,10 @@ Examples:
   ketcd topic strays
   ketcd topic strays -o json | jq -r '.[].directory'
 
-Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. They also keep records that a newly elected leader lacks. Only strays of \
-that second kind expire, after the retention of their topic. ketcd topic adopt creates a topic with these \
-logs and their records. ketcd topic delete --id deletes them on all brokers. ketcd log dump prints the records of one log.")]
+Brokers keep logs whose topic is missing in etcd, for example after the data of etcd was lost. They also \
+keep records that a newly elected leader lacks. Only strays of that second kind expire, after the retention \
+of their topic. ketcd topic adopt creates a topic with these logs and their records. ketcd topic delete --id \
+deletes them on all brokers. ketcd log dump prints the records of one log.")]
 pub struct StraysArgs {
     #[command(flatten)]
     common: CommonArgs,
@@ -34,8 +35,9 @@ Examples:
   ketcd topic adopt ASNFZ4mrze_-3LqYdlQyEA
   ketcd topic adopt ASNFZ4mrze_-3LqYdlQyEA --name orders-before
 
-All brokers with logs of the topic must be running. The most complete replica of each partition becomes its leader. The logs do not contain \
-the topic's configuration: set it with -c, or later with ketcd topic alter. Without it, the retention has no limit.")]
+All brokers with logs of the topic must be running. The most complete replica of each partition becomes its \
+leader. The logs do not contain the topic's configuration: set it with -c, or later with ketcd topic alter. \
+Without it, the retention has no limit.")]
 pub struct AdoptArgs {
     /// Topic id from ketcd topic strays
     #[arg(value_name = "ID", allow_hyphen_values = true)]
@@ -94,7 +96,8 @@ fn print_next_steps(topics: &BTreeMap<Option<TopicId>, Vec<&StrayOfBroker>>) {
         match id {
             Some(id) if strays.iter().any(|stray| stray.log.set_aside_ms.is_some()) => {
                 message!(
-                    "set aside after an election, for the topic's retention.ms if it deletes by age; to read them: ketcd topic adopt {id} --name NEW"
+                    "set aside after an election, for the topic's retention.ms if it deletes by age; to read \
+                     them: ketcd topic adopt {id} --name NEW"
                 );
             }
             _ => missing += 1,

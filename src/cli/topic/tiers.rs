@@ -1,4 +1,5 @@
-//! Shows what the partitions of a tiered topic have on their leaders' disks and in the bucket, for `ketcd topic describe`.
+//! Shows what the partitions of a tiered topic have on their leaders' disks and in the bucket, for
+//! `ketcd topic describe`.
 
 use ketcd_admin::topic::tiers::reports;
 use ketcd_client::reports::TierReport;

@@ -28,8 +28,15 @@ pub struct TrimArgs {
     /// First offset to keep: OFFSET, end, -N (keep the last N), @MILLIS, RFC 3339 time, or an age such as 7d
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true, required_unless_present = "unreadable")]
     before: Option<Start>,
-    /// Accept the loss of the records at these offsets that no replica and no bucket has, so that consumers skip them
-    #[arg(long, value_name = "FIRST-LAST", value_parser = offsets, conflicts_with = "before", requires = "partition")]
+    /// Accept the loss of the records at these offsets that no replica and no bucket has, so that consumers
+    /// skip them
+    #[arg(
+        long,
+        value_name = "FIRST-LAST",
+        value_parser = offsets,
+        conflicts_with = "before",
+        requires = "partition"
+    )]
     unreadable: Option<Range<i64>>,
     /// Only this partition (repeatable)
     #[arg(long, value_name = "N")]
@@ -119,8 +126,8 @@ async fn plan_trim(
         && may_free_nothing
     {
         message!(
-            "note: this may free no disk space, because brokers remove only whole segments of up to {}. A later offset frees more, and on a \
-             full disk --before end frees all.",
+            "note: this may free no disk space, because brokers remove only whole segments of up to {}. A \
+             later offset frees more, and on a full disk --before end frees all.",
             words::bytes(segment_bytes)
         );
     }
@@ -128,21 +135,23 @@ async fn plan_trim(
     Ok(requests)
 }
 
-/// With too few in-sync replicas the high watermark stands still, while the leader may go on taking records with `acks=1`. Kafka's protocol
-/// cannot delete those, so a leader that is full of them needs another step.
+/// With too few in-sync replicas the high watermark stands still, while the leader may go on taking records
+/// with `acks=1`. Kafka's protocol cannot delete those, so a leader that is full of them needs another step.
 fn note_uncommitted_records(topic: &MetadataResponseTopic, requests: &Requests, settings: &[ConfigValue]) {
     let min_in_sync = configs::number(settings, "min.insync.replicas").unwrap_or(1) as usize;
     let mut trimmed = topic.partitions.iter().filter(|it| requests.contains_key(&it.partition_index));
     if trimmed.any(|it| it.isr_nodes.len() < min_in_sync.min(it.replica_nodes.len())) {
         message!(
-            "note: too few replicas are in sync, so records that were written with acks=0 or acks=1 since then are not deleted. To delete \
-             those too, run `ketcd topic alter {} -c min.insync.replicas=1`, trim again, and then set it back to {min_in_sync}.",
+            "note: too few replicas are in sync, so records that were written with acks=0 or acks=1 since \
+             then are not deleted. To delete those too, run `ketcd topic alter {} -c min.insync.replicas=1`, \
+             trim again, and then set it back to {min_in_sync}.",
             name_of(topic)
         );
     }
 }
 
-/// Whether the records before `place` probably fill less than one segment. Kafka's protocol does not tell where segments end.
+/// Whether the records before `place` probably fill less than one segment. Kafka's protocol does not tell
+/// where segments end.
 fn ends_in_first_segment(place: &Position, log_bytes: u64, segment_bytes: u64) -> bool {
     if place.offset <= place.start || place.offset >= place.end {
         return false;
@@ -159,7 +168,8 @@ fn plan_giving_up(topic: &MetadataResponseTopic, args: &TrimArgs) -> Outcome<Req
             return Err(Error::invalid(format!("topic {} has no partition {index}", args.topic)));
         }
         message!(
-            "{}-{index}: to give up the records from offset {} to {} that cannot be read; consumers then skip them",
+            "{}-{index}: to give up the records from offset {} to {} that cannot be read; consumers then \
+             skip them",
             args.topic,
             offsets.start,
             offsets.end - 1

@@ -24,8 +24,8 @@ Examples:
   ketcd topic undelete orders
   ketcd topic undelete orders --as orders-before
 
-The topic gets its records and its configuration back. Groups get their offsets back, unless they have committed \
-to a newer topic of that name. \
+The topic gets its records and its configuration back. Groups get their offsets back, unless they have \
+committed to a newer topic of that name. \
 A broker may be offline, unless it has the only complete log of a partition. \
 To keep deleted topics for a day: ketcd config set delete.undo.ms=1d")]
 pub struct UndeleteArgs {
@@ -38,7 +38,8 @@ pub struct UndeleteArgs {
     /// Which one of the deleted topics with that name, if there are several
     #[arg(long, value_name = "ID", allow_hyphen_values = true)]
     id: Option<TopicId>,
-    /// Continue without logs that may have the only copy of some records: their broker is offline, or their disk has failed
+    /// Continue without logs that may have the only copy of some records: their broker is offline, or their
+    /// disk has failed
     #[arg(long)]
     unclean: bool,
     #[command(flatten)]
@@ -50,25 +51,27 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let mut named = deleted(&mut cluster).await?;
     named.retain(|topic| topic.name.as_str() == args.topic && args.id.is_none_or(|id| id == topic.id));
-    let id = match named.as_slice() {
-        [only] => only.id,
-        [] => {
-            return Err(Error::failure(format!("no deleted topic {:?} is kept", args.topic))
+    let id =
+        match named.as_slice() {
+            [only] => only.id,
+            [] => {
+                return Err(Error::failure(format!("no deleted topic {:?} is kept", args.topic))
                 .help("list the deleted topics: ketcd topic list --deleted")
-                .help("topics are kept only if delete.undo.ms was set when they were deleted, and only while their disks have space"));
-        }
-        several => {
-            let error = Error::failure(format!(
-                "{} deleted topics had the name {:?}: choose one",
-                several.len(),
-                args.topic
-            ));
-            let choices = several
-                .iter()
-                .map(|topic| format!("--id {} was deleted at {}", topic.id, time(topic.deleted_ms)));
-            return Err(choices.fold(error, Error::help));
-        }
-    };
+                .help("topics are kept only if delete.undo.ms was set when they were deleted, and only while \
+                     their disks have space"));
+            }
+            several => {
+                let error = Error::failure(format!(
+                    "{} deleted topics had the name {:?}: choose one",
+                    several.len(),
+                    args.topic
+                ));
+                let choices = several
+                    .iter()
+                    .map(|topic| format!("--id {} was deleted at {}", topic.id, time(topic.deleted_ms)));
+                return Err(choices.fold(error, Error::help));
+            }
+        };
     let name = args.name.as_ref().unwrap_or(&args.topic);
     if cluster.topic(name).await.is_ok() {
         return Err(Error::failure(format!("another topic has the name {name:?} now"))
@@ -98,7 +101,8 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
     Ok(())
 }
 
-/// Where the records of a deleted topic are. Just after the deletion, this waits briefly until the running brokers have reported their logs.
+/// Where the records of a deleted topic are. Just after the deletion, this waits briefly until the running
+/// brokers have reported their logs.
 async fn settled_logs(cluster: &mut Cluster, id: TopicId) -> Outcome<KeptLogs> {
     let mut logs = None;
     let settled = retry(Some(KEPT_WITHIN), async || {
@@ -124,7 +128,10 @@ fn check_logs(topic: &str, logs: &KeptLogs) -> Outcome {
             "the brokers that were in sync for {topic} have had another disk or a power failure since"
         );
         let error = Error::failure(cause)
-            .help("if a volume was only missing, start its broker with it first: a log that returns later is cut to the others")
+            .help(
+                "if a volume was only missing, start its broker with it first: a log that returns later is \
+                 cut to the others",
+            )
             .help("--unclean brings back the records that the brokers have now");
         return if logs.may_be_incomplete { Err(error) } else { Ok(()) };
     };

@@ -14,7 +14,14 @@ pub struct UsageArgs {
     #[arg(long)]
     pub size: bool,
     /// Add the records per second, counted for TIME [default: 2s]
-    #[arg(long, value_name = "TIME", num_args = 0..=1, require_equals = true, default_missing_value = "2s", value_parser = humantime::parse_duration)]
+    #[arg(
+        long,
+        value_name = "TIME",
+        num_args = 0..=1,
+        require_equals = true,
+        default_missing_value = "2s",
+        value_parser = humantime::parse_duration
+    )]
     pub rate: Option<Duration>,
 }
 

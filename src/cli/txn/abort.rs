@@ -1,5 +1,5 @@
-//! `ketcd txn abort`: InitProducerId, which aborts the open transaction of a transactional id and fences its producer
-//! (`Admin.fenceProducers`).
+//! `ketcd txn abort`: InitProducerId, which aborts the open transaction of a transactional id and fences its
+//! producer (`Admin.fenceProducers`).
 
 use ketcd_admin::client::coordinators::Kind;
 use ketcd_admin::client::records::producer_id_request;

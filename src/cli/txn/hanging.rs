@@ -1,5 +1,5 @@
-//! `ketcd txn hanging`: open transactions in partitions whose coordinator does not know them (KIP-664). Consumers with `read_committed` stop
-//! there.
+//! `ketcd txn hanging`: open transactions in partitions whose coordinator does not know them (KIP-664).
+//! Consumers with `read_committed` stop there.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -1,4 +1,5 @@
-//! Reads and changes the configuration of topics, brokers and groups: DescribeConfigs and IncrementalAlterConfigs.
+//! Reads and changes the configuration of topics, brokers and groups: DescribeConfigs and
+//! IncrementalAlterConfigs.
 
 use std::collections::BTreeMap;
 use std::fmt;
@@ -86,7 +87,8 @@ impl Resource {
         }
     }
 
-    /// The value as brokers read it: `7d` becomes milliseconds. A value that cannot be parsed is sent unchanged, and the broker refuses it.
+    /// The value as brokers read it: `7d` becomes milliseconds. A value that cannot be parsed is sent
+    /// unchanged, and the broker refuses it.
     pub(super) fn plain(&self, name: &str, value: &str) -> String {
         let key = self.key(name).filter(|key| value::parse(key, value).is_err());
         let parsed = key.and_then(|key| value::parse_human(key, value).ok());

@@ -1,5 +1,6 @@
-//! An admin client: Kafka's requests for topics, configurations, users, ACLs and quotas, with plain types. They work with any Kafka
-//! broker. The commands send them over a connection, the controller to its own handlers.
+//! An admin client: Kafka's requests for topics, configurations, users, ACLs and quotas, with plain types.
+//! They work with any Kafka broker. The commands send them over a connection, the controller to its own
+//! handlers.
 
 pub mod acls;
 pub mod configs;

@@ -42,7 +42,8 @@ pub async fn list(peer: &mut BrokerConn, entity: &QuotaEntity) -> Result<Quotas,
     Ok(entries.collect())
 }
 
-/// Changes the values of quotas; `None` removes one. With `validate_only`, the broker only checks the changes.
+/// Changes the values of quotas; `None` removes one. With `validate_only`, the broker only checks the
+/// changes.
 pub async fn alter(
     peer: &mut BrokerConn,
     entity: &QuotaEntity,

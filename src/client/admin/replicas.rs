@@ -23,7 +23,8 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// The brokers of `metadata`, with the nodes that `peer` knows. It may be of an earlier version, or refuse the user: then they have none.
+    /// The brokers of `metadata`, with the nodes that `peer` knows. It may be of an earlier version, or
+    /// refuse the user: then they have none.
     pub async fn all_in(metadata: &MetadataResponse, peer: &mut BrokerConn) -> Vec<Self> {
         let running = metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
         let mut nodes = ask(peer, running, NODES).await.unwrap_or_default();
@@ -36,8 +37,8 @@ impl Candidate {
         brokers.collect()
     }
 
-    /// The brokers for a topic with the `current` replicas that is to have `factor` of them. If the `running` brokers are too few, offline
-    /// brokers are added, and the reassignment waits until they return.
+    /// The brokers for a topic with the `current` replicas that is to have `factor` of them. If the `running`
+    /// brokers are too few, offline brokers are added, and the reassignment waits until they return.
     pub async fn enough_for(
         factor: usize,
         running: &[Self],
@@ -61,7 +62,8 @@ impl Candidate {
     }
 }
 
-/// Reads a report of `peer`, which is one of the `running` brokers. `None` if it is of an earlier version, or refuses the user.
+/// Reads a report of `peer`, which is one of the `running` brokers. `None` if it is of an earlier version, or
+/// refuses the user.
 async fn ask<T: DeserializeOwned>(peer: &mut BrokerConn, running: Vec<i32>, report: Report<T>) -> Option<T> {
     // A broker reports only under its own id, which a connection does not tell.
     let all = running.into_iter().map(|id| Resource::Broker(id).query(Some(&[report.name])));
@@ -72,7 +74,8 @@ async fn ask<T: DeserializeOwned>(peer: &mut BrokerConn, running: Vec<i32>, repo
     entries.flat_map(|entry| &entry.value).find_map(|value| report.decode(value).ok())
 }
 
-/// The replicas of a topic that a lower replication factor removes first. Each is a partition index with a broker id.
+/// The replicas of a topic that a lower replication factor removes first. Each is a partition index with a
+/// broker id.
 #[derive(Debug, Default)]
 pub struct Unhealthy {
     out_of_sync: BTreeSet<(i32, i32)>,
@@ -80,7 +83,8 @@ pub struct Unhealthy {
 }
 
 impl Unhealthy {
-    /// Asks `peer` about a topic. If it is of an earlier version, or the user may not read the topic's configuration, no damage is known.
+    /// Asks `peer` about a topic. If it is of an earlier version, or the user may not read the topic's
+    /// configuration, no damage is known.
     pub async fn of(topic: &str, peer: &mut BrokerConn) -> Result<Self, AdminError> {
         let asked = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));
         let request =
@@ -108,8 +112,8 @@ impl Unhealthy {
         Ok(unhealthy)
     }
 
-    /// The `wanted` healthiest of `replicas`, in their order. A damaged replica comes before one that is out of sync, because it has the
-    /// newest records.
+    /// The `wanted` healthiest of `replicas`, in their order. A damaged replica comes before one that is out
+    /// of sync, because it has the newest records.
     fn healthiest(&self, partition: i32, mut replicas: Vec<i32>, wanted: usize) -> Vec<i32> {
         let mut best = replicas.clone();
         best.sort_by_key(|id| {
@@ -122,9 +126,9 @@ impl Unhealthy {
     }
 }
 
-/// Returns the new replicas of each partition. Replicas on one of `brokers` stay, as far as `factor` allows. The others are placed on the
-/// brokers with the fewest replicas of the topic, in racks and on nodes without a replica first.
-/// Without `factor` each partition keeps its number.
+/// Returns the new replicas of each partition. Replicas on one of `brokers` stay, as far as `factor` allows.
+/// The others are placed on the brokers with the fewest replicas of the topic, in racks and on nodes without
+/// a replica first. Without `factor` each partition keeps its number.
 pub fn place(
     current: &BTreeMap<i32, Vec<i32>>,
     brokers: &[Candidate],
@@ -171,13 +175,14 @@ pub fn place_keeping_healthy(
     Ok(placed)
 }
 
-/// Returns a warning if a partition with this many replicas needs all of them for a write. There is no warning unless `min.insync.replicas`
-/// is above 1: a user who chooses one replica knows that there is no redundancy.
+/// Returns a warning if a partition with this many replicas needs all of them for a write. There is no
+/// warning unless `min.insync.replicas` is above 1: a user who chooses one replica knows that there is no
+/// redundancy.
 pub fn min_isr_warning(replicas: usize, min_in_sync: usize) -> Option<String> {
     (min_in_sync > 1 && replicas <= min_in_sync).then(|| {
         format!(
-            "with replication factor {replicas} and {MIN_IN_SYNC}={min_in_sync}, writes with acks=all fail while one of its brokers is down \
-             or restarts; give it {} replicas, or lower {MIN_IN_SYNC}",
+            "with replication factor {replicas} and {MIN_IN_SYNC}={min_in_sync}, writes with acks=all fail \
+             while one of its brokers is down or restarts; give it {} replicas, or lower {MIN_IN_SYNC}",
             min_in_sync + 1
         )
     })

@@ -81,7 +81,8 @@ pub async fn delete(
     peer.call(&request.with_topics(names.chain(ids).collect())).await
 }
 
-/// Sets the replicas of partitions; `None` cancels a move. Returns the errors of single partitions, which say that they were not `done`.
+/// Sets the replicas of partitions; `None` cancels a move. Returns the errors of single partitions, which say
+/// that they were not `done`.
 pub async fn reassign(
     peer: &mut BrokerConn,
     name: &str,

@@ -1,6 +1,8 @@
-//! ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how they may change.
+//! ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how
+//! they may change.
 //!
-//! All but [`TIERS`] and [`WHY`] are entries of a broker, and all but [`PROBLEMS`] are returned only if they are requested by name.
+//! All but [`TIERS`] and [`WHY`] are entries of a broker, and all but [`PROBLEMS`] are returned only if they
+//! are requested by name.
 
 mod problems;
 mod repairs;
@@ -54,13 +56,15 @@ impl<T: DeserializeOwned> Report<T> {
 
 /// The broker's problems that are failures. A reader must expect kinds that it does not know.
 pub const PROBLEMS: Report<Vec<Problem>> = Report::new("ketcd.problems");
-/// Its warnings. They have their own entry, because earlier versions of `ketcd cluster health` fail for everything in [`PROBLEMS`].
+/// Its warnings. They have their own entry, because earlier versions of `ketcd cluster health` fail for
+/// everything in [`PROBLEMS`].
 pub const WARNINGS: Report<Vec<Problem>> = Report::new("ketcd.warnings");
 /// Its version and its recent traffic.
 pub const STATUS: Report<Status> = Report::new("ketcd.status");
 /// The nodes of all registered brokers that have one, by their ids. Earlier versions lack this entry.
 pub const NODES: Report<BTreeMap<i32, String>> = Report::new("ketcd.nodes");
-/// The brokers that are offline or shutting down, and that may get new replicas. Earlier versions lack this entry.
+/// The brokers that are offline or shutting down, and that may get new replicas. Earlier versions lack this
+/// entry.
 pub const OFFLINE_BROKERS: Report<Vec<i32>> = Report::new("ketcd.offline.brokers");
 /// Its stray logs.
 pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
@@ -70,31 +74,35 @@ pub const DELETED_TOPICS: Report<Vec<DeletedTopic>> = Report::new("ketcd.deleted
 pub const REBALANCE_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.rebalance.plan");
 /// What would move if the broker in the argument left. Earlier versions lack this entry.
 pub const DRAIN_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.drain.plan.");
-/// One report of its logs after a restore of etcd, or one `None` while it cannot give it. Earlier versions lack this entry.
+/// One report of its logs after a restore of etcd, or one `None` while it cannot give it. Earlier versions
+/// lack this entry.
 pub const RESTORED_LOGS: Report<Vec<Option<RestoredLogs>>> = Report::new("ketcd.restored.report");
 /// What earlier versions use instead: the log of each replica whose record comes from a backup.
 pub const RESTORED_REPLICAS: Report<Vec<RestoredLog>> = Report::new("ketcd.restored");
 /// The response to the [`LinkProbe`] in the argument. Earlier versions lack this entry.
 pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
-/// The argument is an array of topic ids with partition indexes. Those of their logs that can be compared now. Earlier versions lack this
-/// entry.
+/// The argument is an array of topic ids with partition indexes. Those of their logs that can be compared
+/// now. Earlier versions lack this entry.
 pub const LOGS: Report<Vec<RestoredLog>> = Report::new("ketcd.logs.");
-/// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open. Earlier versions lack this entry.
+/// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open. Earlier versions
+/// lack this entry.
 pub const HOLES: Report<Option<ReplicaHoles>> = Report::new("ketcd.holes.");
-/// The broker's replicas that are known to be damaged. As an entry of a topic, it lists that topic's damaged replicas on all brokers. Earlier
-/// versions lack this entry.
+/// The broker's replicas that are known to be damaged. As an entry of a topic, it lists that topic's damaged
+/// replicas on all brokers. Earlier versions lack this entry.
 pub const DAMAGED: Report<Vec<DamagedReplica>> = Report::new("ketcd.damaged");
 /// What an operator can give up on the broker, with [`UNREADABLE_TAG`]. Earlier versions lack this entry.
 pub const LOSSES: Report<Vec<LostRange>> = Report::new("ketcd.losses");
-/// The last removals of records from the partition whose name is the argument. Earlier versions lack this entry.
+/// The last removals of records from the partition whose name is the argument. Earlier versions lack this
+/// entry.
 pub const REMOVALS: Report<Vec<RemovalReport>> = Report::new("ketcd.removals.");
 /// The tiers of those partitions of a topic that the broker leads. Earlier versions lack this entry.
 pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
 /// Why a partition of a topic has its leader. The argument is its index.
 pub const WHY: Report<PartitionReport> = Report::new("ketcd.why.");
 
-/// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable records are deleted. The offset
-/// of such a request is [`UNREADABLE_OFFSET`]. In the response, the field has the reason for a refusal.
+/// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable
+/// records are deleted. The offset of such a request is [`UNREADABLE_OFFSET`]. In the response, the field has
+/// the reason for a refusal.
 pub const UNREADABLE_TAG: i32 = 10_000;
 /// Brokers that do not know [`UNREADABLE_TAG`] refuse this offset.
 pub const UNREADABLE_OFFSET: i64 = -2;
@@ -253,7 +261,8 @@ pub struct StrayLog {
     /// Its topic was deleted, and can be undeleted.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub is_of_deleted_topic: bool,
-    /// When its records were set aside because the winner of an election lacked them. Only such a stray expires.
+    /// When its records were set aside because the winner of an election lacked them. Only such a stray
+    /// expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_aside_ms: Option<Millis>,
 }
@@ -277,10 +286,12 @@ pub struct KeptLogs {
     pub needed: Vec<BrokerId>,
     /// Those of them that are offline or unregistered, or have a directory that is offline.
     pub missing: Vec<BrokerId>,
-    /// Those of `missing` that are not running. Earlier versions cannot undelete a topic without them, and list none.
+    /// Those of `missing` that are not running. Earlier versions cannot undelete a topic without them, and
+    /// list none.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline: Vec<BrokerId>,
-    /// Running brokers that have not set their logs aside yet. Until they have, `needed` and `missing` may list too many.
+    /// Running brokers that have not set their logs aside yet. Until they have, `needed` and `missing` may
+    /// list too many.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub pending: Vec<BrokerId>,
     /// All brokers that were in sync for a partition may have lost data since.
@@ -341,7 +352,8 @@ pub struct PlannedMove {
     pub bytes: u64,
 }
 
-/// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd lacks.
+/// A broker's logs of the partitions that wait for an election by logs, and of the partitions that etcd
+/// lacks.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct RestoredLogs {
     /// The restore that it is about.
@@ -411,8 +423,8 @@ pub struct ReplicaReport {
     pub state: String,
     /// `isr`, `elr` or nothing.
     pub member: Option<String>,
-    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is offline, `refuted` if it may have lost
-    /// data since.
+    /// `counts` if the data is intact and the broker is registered, `unknown` while the broker is offline,
+    /// `refuted` if it may have lost data since.
     pub standing: Option<String>,
     pub leader: bool,
     pub preferred: bool,

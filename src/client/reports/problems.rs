@@ -29,7 +29,8 @@ impl Severity {
     }
 }
 
-/// What health says about a problem. Each part becomes a sentence, and begins with a word or a `command`, not with the name of a setting.
+/// What health says about a problem. Each part becomes a sentence, and begins with a word or a `command`, not
+/// with the name of a setting.
 #[derive(Debug, Clone, Copy)]
 pub struct Message<'a> {
     /// What is wrong. It follows the broker's id, so it keeps its small first letter.
@@ -64,7 +65,8 @@ fn capitalized(sentence: &str) -> String {
 }
 
 enumeration! {
-    /// A kind of problem. Its name is stable, because alerts use it. The comments of the variants are the tables in `docs/health.md`.
+    /// A kind of problem. Its name is stable, because alerts use it. The comments of the variants are the
+    /// tables in `docs/health.md`.
     pub enum ProblemKind {
         /// A log directory is offline, because it had an I/O error or could not be opened.
         LogDirectoryFailed => "log_directory_failed",
@@ -72,7 +74,8 @@ enumeration! {
         LogDirectoryFull => "log_directory_full",
         /// The disk of a log directory does not respond, or has only just begun to respond again.
         LogDirectoryHangs => "log_directory_hangs",
-        /// The broker cannot write files in a log directory although the disk works, usually because the files have another owner.
+        /// The broker cannot write files in a log directory although the disk works, usually because the
+        /// files have another owner.
         LogDirectoryNotWritable => "log_directory_not_writable",
         /// Writes to the logs of some partitions keep failing, although their log directory works.
         LogsNotWritten => "logs_not_written",
@@ -84,9 +87,11 @@ enumeration! {
         FollowersSlow => "followers_slow",
         /// This broker cannot reach another registered broker, or has only just reached it again.
         BrokersUnreachable => "brokers_unreachable",
-        /// This broker leads partitions but reaches too few of their followers, and it cannot hand the leadership over by itself.
+        /// This broker leads partitions but reaches too few of their followers, and it cannot hand the
+        /// leadership over by itself.
         LeaderCutOff => "leader_cut_off",
-        /// A leader election must compare the logs of all replicas, and waits for replicas that are offline or have not answered yet.
+        /// A leader election must compare the logs of all replicas, and waits for replicas that are offline
+        /// or have not answered yet.
         LogsNotCompared => "logs_not_compared",
         /// The logs of some partitions cannot be opened, although their log directory works.
         LogsNotOpened => "logs_not_opened",
@@ -98,7 +103,8 @@ enumeration! {
         EtcdFull => "etcd_full",
         /// etcd's database is close to its quota.
         EtcdNearlyFull => "etcd_nearly_full",
-        /// A member of etcd does not respond, is a learner that does not vote, or is behind the other members.
+        /// A member of etcd does not respond, is a learner that does not vote, or is behind the other
+        /// members.
         EtcdMembers => "etcd_members",
         /// etcd has found that the data of a member is corrupt, and refuses every write.
         EtcdCorrupt => "etcd_corrupt",
@@ -106,29 +112,37 @@ enumeration! {
         Fenced => "fenced",
         /// etcd was restored from a backup: the logs of this broker have newer leader epochs than etcd knows.
         EtcdRolledBack => "etcd_rolled_back",
-        /// This broker uses the metadata in etcd, but another broker refuses that metadata because it has seen later changes.
+        /// This broker uses the metadata in etcd, but another broker refuses that metadata because it has
+        /// seen later changes.
         EtcdRefusedByOther => "etcd_refused_by_other",
-        /// A restore has brought back old settings or ACLs that would delete records or open access. They do not apply until you confirm them.
+        /// A restore has brought back old settings or ACLs that would delete records or open access. They do
+        /// not apply until you confirm them.
         RestoredValuesHeld => "restored_values_held",
-        /// This broker runs with `etcd.accept.rollback=true`, so it would even accept an etcd that has lost all metadata.
+        /// This broker runs with `etcd.accept.rollback=true`, so it would even accept an etcd that has lost
+        /// all metadata.
         RollbackAccepted => "rollback_accepted",
         /// The broker cannot parse some of the cluster's values in etcd.
         EtcdUnreadable => "etcd_unreadable",
-        /// This broker has strays: logs that it keeps but does not serve, usually because their topic is missing in etcd.
+        /// This broker has strays: logs that it keeps but does not serve, usually because their topic is
+        /// missing in etcd.
         StrayLogs => "stray_logs",
         /// Some records of a log are corrupt, and this broker does not serve them.
         DamagedRecords => "damaged_records",
-        /// A log is so corrupt that the broker does not serve it at all, and no other replica has its records.
+        /// A log is so corrupt that the broker does not serve it at all, and no other replica has its
+        /// records.
         DamagedLogs => "damaged_logs",
         /// The log cleaner does not compact some logs of compacted topics.
         NotCompacted => "not_compacted",
         /// Some committed records are lost: no replica has them any more.
         LostRecords => "lost_records",
-        /// The whole log of a partition is missing on all of its replicas, so an unknown number of records is lost.
+        /// The whole log of a partition is missing on all of its replicas, so an unknown number of records is
+        /// lost.
         LostLogs => "lost_logs",
-        /// This broker was asked to stop, but keeps running because some partitions would have too few in-sync replicas without it.
+        /// This broker was asked to stop, but keeps running because some partitions would have too few
+        /// in-sync replicas without it.
         Draining => "draining",
-        /// All replicas of this broker have moved to other brokers so that it can be removed, but it still runs.
+        /// All replicas of this broker have moved to other brokers so that it can be removed, but it still
+        /// runs.
         Drained => "drained",
         /// The controller finds no place for the replicas of a broker that is gone or is being removed.
         ReplicasNotReplaced => "replicas_not_replaced",
@@ -136,35 +150,42 @@ enumeration! {
         AddressRefused => "address_refused",
         /// A certificate of this broker has expired, or is not valid yet.
         CertificateInvalid => "certificate_invalid",
-        /// The broker's certificate or trust store does not work for the inter-broker listener, so brokers cannot replicate.
+        /// The broker's certificate or trust store does not work for the inter-broker listener, so brokers
+        /// cannot replicate.
         InterBrokerTls => "inter_broker_tls",
         /// The controller cannot apply the files in `resources.path`.
         ResourcesNotApplied => "resources_not_applied",
         /// Topics of `create.topics` cannot be created.
         TopicsNotCreated => "topics_not_created",
-        /// This broker leads a partition that a share group reads, and cannot load or store the group's state for it.
+        /// This broker leads a partition that a share group reads, and cannot load or store the group's state
+        /// for it.
         ShareStateUnavailable => "share_state_unavailable",
         /// A share group has lost its state for a partition, so it does not know which records are finished.
         ShareStateLost => "share_state_lost",
         /// Records of share groups wait for dead-letter topics that cannot be written.
         DeadLettersNotWritten => "dead_letters_not_written",
-        /// The object store of tiered topics does not respond or refuses requests, or a manifest in the bucket cannot be used.
+        /// The object store of tiered topics does not respond or refuses requests, or a manifest in the
+        /// bucket cannot be used.
         RemoteStorageFailing => "remote_storage_failing",
         /// Records that have left the disks are missing or corrupt in the bucket.
         RemoteRecordsUnreadable => "remote_records_unreadable",
         /// The backup of the metadata or of committed offsets cannot be written to the bucket.
         RemoteBackupFailing => "remote_backup_failing",
-        /// Two replicas of a partition are in one rack, although another rack has none. Only the controller reports this.
+        /// Two replicas of a partition are in one rack, although another rack has none. Only the controller
+        /// reports this.
         ReplicasShareRack => "replicas_share_rack",
-        /// Two replicas of a partition are on one machine (`broker.node`), although another machine has fewer. Only the controller reports this.
+        /// Two replicas of a partition are on one machine (`broker.node`), although another machine has
+        /// fewer. Only the controller reports this.
         ReplicasShareNode => "replicas_share_node",
         /// A new leader lacked records that this broker had. The broker has kept those records in a stray.
         RecordsSetAside => "records_set_aside",
-        /// The settings of this container describe a cluster of several nodes, but the broker runs alone with an embedded etcd.
+        /// The settings of this container describe a cluster of several nodes, but the broker runs alone with
+        /// an embedded etcd.
         SeparateCluster => "separate_cluster",
         /// This broker's clock differs from the clocks of the other brokers.
         ClockDiffers => "clock_differs",
-        /// The clock has jumped, or this broker was stopped for a long time. For up to 10 minutes, nothing expires by the new time.
+        /// The clock has jumped, or this broker was stopped for a long time. For up to 10 minutes, nothing
+        /// expires by the new time.
         ClockJumped => "clock_jumped",
         /// `etcd.endpoints` still has the old address of an etcd member that was replaced.
         EtcdEndpointsOutdated => "etcd_endpoints_outdated",
@@ -172,7 +193,8 @@ enumeration! {
         EtcdCompactionRefused => "etcd_compaction_refused",
         /// The broker's etcd user may not read etcd's status, so the broker cannot check the health of etcd.
         EtcdStatusRefused => "etcd_status_refused",
-        /// `etcd.user` is set, but etcd also serves clients that do not log in. A broker with a client certificate for etcd does not check this.
+        /// `etcd.user` is set, but etcd also serves clients that do not log in. A broker with a client
+        /// certificate for etcd does not check this.
         EtcdAuthenticationOff => "etcd_authentication_off",
         /// This broker leads no partitions that another broker can lead, because you have drained it.
         LeadershipsDrained => "leaderships_drained",
@@ -182,21 +204,26 @@ enumeration! {
         TokenKeysNotRead => "token_keys_not_read",
         /// A certificate of this broker expires soon.
         CertificateExpires => "certificate_expires",
-        /// The files of a certificate have changed, but the broker cannot use them, and keeps the old certificate.
+        /// The files of a certificate have changed, but the broker cannot use them, and keeps the old
+        /// certificate.
         CertificateNotReloaded => "certificate_not_reloaded",
         /// The broker cannot update the users of `scram.initial.users`, so they keep their old passwords.
         PasswordsNotReloaded => "passwords_not_reloaded",
-        /// The object store works, but a broker lacks `remote.storage.url`, or a setting for the object store has no effect.
+        /// The object store works, but a broker lacks `remote.storage.url`, or a setting for the object store
+        /// has no effect.
         RemoteStorageSetup => "remote_storage_setup",
-        /// A topic of `remote.storage.backup.topics` is too large for the backup in the bucket, or has lost records that its backup still has.
+        /// A topic of `remote.storage.backup.topics` is too large for the backup in the bucket, or has lost
+        /// records that its backup still has.
         RemoteBackupIncomplete => "remote_backup_incomplete",
         /// Records of tiered topics have waited too long to be uploaded to the bucket.
         RemoteCopyBehind => "remote_copy_behind",
-        /// A tiered partition has 50,000 or more remote segments. Each new leader must load their list, which has 5 MB or more.
+        /// A tiered partition has 50,000 or more remote segments. Each new leader must load their list, which
+        /// has 5 MB or more.
         RemoteSegmentsMany => "remote_pieces_many",
         /// This cluster was restored with `--rehearse`, so it reads the bucket but never changes it.
         RemoteStorageReadOnly => "remote_storage_read_only",
-        /// The broker's certificate or trust store does not work for the inter-broker listener. No other broker is known to be affected yet.
+        /// The broker's certificate or trust store does not work for the inter-broker listener. No other
+        /// broker is known to be affected yet.
         InterBrokerTlsRisk => "inter_broker_tls",
     }
 }

@@ -21,8 +21,8 @@ keys! {
         /// Maximum bytes per second that all cleaner threads together read and write.
         io_max_bytes_per_second: f64 =
             "log.cleaner.io.max.bytes.per.second = 1.7976931348623157E308 (double cluster-wide)";
-        /// Memory of all cleaner threads together for the offsets of the latest keys. It is allocated only while a log is compacted,
-        /// and is at most 1/8 of the memory limit.
+        /// Memory of all cleaner threads together for the offsets of the latest keys. It is allocated only
+        /// while a log is compacted, and is at most 1/8 of the memory limit.
         dedupe_buffer_bytes: u64 = "log.cleaner.dedupe.buffer.size = 134217728 (long cluster-wide bytes)";
         /// Memory of all cleaner threads together for reading and writing.
         io_buffer_bytes: usize = "log.cleaner.io.buffer.size = 524288 (int >=0 cluster-wide bytes)";

@@ -10,12 +10,14 @@ keys! {
     #[derive(Debug, Clone, PartialEq, Eq)]
     pub struct ConnectionLimits {
         ["Connections"]
-        /// Maximum number of connections. At most half of the process's file descriptors are used for connections; the rest is for logs.
+        /// Maximum number of connections. At most half of the process's file descriptors are used for
+        /// connections; the rest is for logs.
         max: usize = "max.connections = 2147483647 (int >=0 cluster-wide)";
         /// Maximum number of connections from one IP address, and at most four fifths of max.connections.
         per_ip_max: usize = "max.connections.per.ip = 2147483647 (int >=0 cluster-wide)";
         /// Other limits than max.connections.per.ip for some addresses, as ADDRESS:COUNT.
-        per_ip_overrides: BTreeMap<IpAddr, usize> = "max.connections.per.ip.overrides = (string cluster-wide)",
+        per_ip_overrides: BTreeMap<IpAddr, usize> =
+            "max.connections.per.ip.overrides = (string cluster-wide)",
             |text| connection_overrides(&text.to_text()).0;
         /// Maximum number of new connections per second. More connections wait until they are accepted.
         per_second: u32 = "max.connection.creation.rate = 2147483647 (int >=0 cluster-wide)";

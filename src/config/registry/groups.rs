@@ -23,8 +23,9 @@ keys! {
         max_session_timeout_ms: i32 = "group.max.session.timeout.ms = 1800000 (int)";
         /// Maximum number of members of a classic group.
         max_size: usize = "group.max.size = 2147483647 (int >=1)";
-        /// Maximum size of the members of a classic group, metadata and assignments together: the group is one record, which must fit into a
-        /// segment of its log. Kafka has no such key; there the log refuses the record.
+        /// Maximum size of the members of a classic group, metadata and assignments together: the group is
+        /// one record, which must fit into a segment of its log. Kafka has no such key; there the log refuses
+        /// the record.
         group_bytes_max: usize, |values| {
             GROUP_BYTES_MAX.min(usize::from(values("offsets.topic.segment.bytes")) / 2)
         };
@@ -41,8 +42,10 @@ keys! {
         /// Maximum number of members of a consumer group.
         consumer_max_size: usize = "group.consumer.max.size = 2147483647 (int >=1)";
         /// Assignors of consumer groups. The first one is the default.
-        consumer_assignors: Vec<Arc<str>> = "group.consumer.assignors = uniform,range (list not-empty)", assignors;
-        /// Allowed conversions between classic groups and consumer groups. upgrade: to consumer. downgrade: to classic.
+        consumer_assignors: Vec<Arc<str>> =
+            "group.consumer.assignors = uniform,range (list not-empty)", assignors;
+        /// Allowed conversions between classic groups and consumer groups. upgrade: to consumer. downgrade:
+        /// to classic.
         consumer_upgrade: bool = "group.consumer.migration.policy = bidirectional \
             (string any-case=DISABLED|DOWNGRADE|UPGRADE|BIDIRECTIONAL)",
             |policy| allows(&policy, "upgrade");
@@ -65,7 +68,8 @@ keys! {
         offsets_commit_timeout: Duration = "offsets.commit.timeout.ms = 5000 (int >=1 high)";
         /// Number of partitions of __consumer_offsets. It cannot change once the topic exists.
         offsets_topic_num_partitions: i32 = "offsets.topic.num.partitions = 50 (int >=1 high)";
-        /// Number of replicas of __consumer_offsets. With fewer brokers, the topic is created with fewer replicas.
+        /// Number of replicas of __consumer_offsets. With fewer brokers, the topic is created with fewer
+        /// replicas.
         offsets_topic_replication_factor: i16 = "offsets.topic.replication.factor = 3 (short >=1 high)";
         /// Segment size of __consumer_offsets.
         offsets_topic_segment_bytes: u32 = "offsets.topic.segment.bytes = 104857600 (int >=1 high)";
@@ -76,7 +80,8 @@ keys! {
     }
 }
 
-/// The limit of [`GroupConfig::group_bytes_max`]. A group of 10,000 consumers with a kilobyte of metadata each uses a third.
+/// The limit of [`GroupConfig::group_bytes_max`]. A group of 10,000 consumers with a kilobyte of metadata
+/// each uses a third.
 const GROUP_BYTES_MAX: usize = 32 << 20;
 
 /// A value with its bounds.

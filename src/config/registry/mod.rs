@@ -1,7 +1,7 @@
 //! All configuration keys. Each one is declared once, in the form that `table.rs` describes.
 //!
-//! Names, types, defaults, checks and update modes are Kafka's. `tests` compares them with the output of Apache Kafka's own definitions and
-//! lists the few deliberate differences.
+//! Names, types, defaults, checks and update modes are Kafka's. `tests` compares them with the output of
+//! Apache Kafka's own definitions and lists the few deliberate differences.
 
 mod broker;
 mod cleaner;
@@ -130,8 +130,8 @@ pub(super) fn nearest<'a>(name: &str, candidates: impl Iterator<Item = &'a str>)
         .map(|(_, candidate)| candidate)
 }
 
-/// The candidate that `name` is with a typing error: one or two edits, or its last word is missing. Stricter than `nearest`, because other
-/// programs have settings with similar names.
+/// The candidate that `name` is with a typing error: one or two edits, or its last word is missing. Stricter
+/// than `nearest`, because other programs have settings with similar names.
 pub fn misspelt<'a>(name: &str, candidates: impl Iterator<Item = &'a str>) -> Option<&'a str> {
     nearest(name, candidates).filter(|near| {
         let lacks_word = near.strip_prefix(name).is_some_and(|rest| rest.starts_with('.'));

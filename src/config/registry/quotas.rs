@@ -17,7 +17,8 @@ keys! {
         mutation_samples: u32 = "controller.quota.window.num = 11 (int >=1 low)";
         /// Duration of a sample for the quota of topic changes.
         mutation_sample_seconds: u32 = "controller.quota.window.size.seconds = 1 (int >=1 low)";
-        /// Number of samples for leader.replication.throttled.rate. A leader may send the bytes of all samples in one burst.
+        /// Number of samples for leader.replication.throttled.rate. A leader may send the bytes of all
+        /// samples in one burst.
         replication_samples: u32 = "replication.quota.window.num = 11 (int >=1 low)";
         /// Duration of a sample for leader.replication.throttled.rate.
         replication_sample_seconds: u32 = "replication.quota.window.size.seconds = 1 (int >=1 low)";

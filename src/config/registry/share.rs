@@ -36,12 +36,16 @@ keys! {
         locks_max: Range, |values| Range::of("share.partition.max.record.locks", values);
         /// Number of partitions of __share_group_state. It cannot change once the topic exists.
         state_topic_partitions: i32 = "share.coordinator.state.topic.num.partitions = 50 (int >=1 high)";
-        /// Number of replicas of __share_group_state. With fewer brokers, the topic is created with fewer replicas.
-        state_topic_replication_factor: i16 = "share.coordinator.state.topic.replication.factor = 3 (short >=1 high)";
-        /// Minimum number of in-sync replicas for writes to __share_group_state, at most its number of replicas.
+        /// Number of replicas of __share_group_state. With fewer brokers, the topic is created with fewer
+        /// replicas.
+        state_topic_replication_factor: i16 =
+            "share.coordinator.state.topic.replication.factor = 3 (short >=1 high)";
+        /// Minimum number of in-sync replicas for writes to __share_group_state, at most its number of
+        /// replicas.
         state_topic_min_isr: i16 = "share.coordinator.state.topic.min.isr = 2 (short >=1 high)";
         /// Segment size of __share_group_state.
-        state_topic_segment_bytes: u32 = "share.coordinator.state.topic.segment.bytes = 104857600 (int >=1 high)";
+        state_topic_segment_bytes: u32 =
+            "share.coordinator.state.topic.segment.bytes = 104857600 (int >=1 high)";
         /// Compression of __share_group_state. 0: none, 1: gzip, 2: snappy, 3: lz4, 4: zstd.
         state_topic_compression_codec: u8 = "share.coordinator.state.topic.compression.codec = 0 (int high)";
         /// Maximum bytes per read when the coordinator loads the state of share groups.
@@ -57,7 +61,8 @@ keys! {
     pub struct DeadLetterConfig {
         ["Share groups"]
         /// Create the dead-letter topic of a share group if it does not exist.
-        creates_topics: bool = "errors.deadletterqueue.auto.create.topics.enable = false (boolean cluster-wide)";
+        creates_topics: bool =
+            "errors.deadletterqueue.auto.create.topics.enable = false (boolean cluster-wide)";
         /// The names of dead-letter topics must begin with this.
         name_prefix: String = "errors.deadletterqueue.topic.name.prefix = dlq. (string cluster-wide)";
     }

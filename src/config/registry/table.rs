@@ -1,21 +1,23 @@
 //! The declarations of keys.
 //!
-//! A key whose value is a field of a struct is declared with that field, by [`keys!`]. All others are in `broker.txt`, `topic.txt` and
-//! `group.txt`, one per line, below headings:
+//! A key whose value is a field of a struct is declared with that field, by [`keys!`]. All others are in
+//! `broker.txt`, `topic.txt` and `group.txt`, one per line, below headings:
 //!
 //! ```text
 //! [Transactions] no effect: transactions are not implemented
 //! transaction.max.timeout.ms = 900000 (int >=1 high) Maximum timeout that a producer can set for its transactions.
 //! ```
 //!
-//! To implement such a key, declare a field for it and delete its line, or move the line below a heading without a reason.
+//! To implement such a key, declare a field for it and delete its line, or move the line below a heading
+//! without a reason.
 //!
-//! A heading states `no effect: REASON` or `refused: REASON` if its keys do not take effect. A key has a name, a default, a type and a
-//! description. There is no `=` if Kafka's default is `null`. A broker key without a description has that of its topic key. These words
-//! can follow the type:
+//! A heading states `no effect: REASON` or `refused: REASON` if its keys do not take effect. A key has a
+//! name, a default, a type and a description. There is no `=` if Kafka's default is `null`. A broker key
+//! without a description has that of its topic key. These words can follow the type:
 //!
 //! - `>=1`, `1..9`, `1..9|-1`: range of a number
-//! - `none|ack`: the valid texts, or the valid entries of a list; `any-case=A|B`: the same in any case; `class=A|B`: built-in Java classes
+//! - `none|ack`: the valid texts, or the valid entries of a list; `any-case=A|B`: the same in any case;
+//!   `class=A|B`: built-in Java classes
 //! - `not-empty`, `offset-reset`, `throttled-replicas`, `url=SCHEME|SCHEME`: other checks
 //! - `high`, `low`: the importance, if it is not medium
 //! - `per-broker`, `cluster-wide`: the key can change at run time
@@ -38,8 +40,8 @@ pub(crate) type Values<'a> = &'a dyn Fn(&str) -> Value;
 /// field: Type = "NAME = DEFAULT (TYPE WORDS)", conversion;
 /// ```
 ///
-/// Without a conversion, `Type` implements `From<Value>`. A field without a key has a conversion from [`Values`], or is set by other code.
-/// `["Heading"]` is above the keys that follow.
+/// Without a conversion, `Type` implements `From<Value>`. A field without a key has a conversion from
+/// [`Values`], or is set by other code. `["Heading"]` is above the keys that follow.
 macro_rules! keys {
     (
         $(#[$attribute:meta])*

@@ -44,7 +44,8 @@ impl Keys<'_> {
         Problem::error(what).at(&self.settings.origin_of_listener(self.listener, name))
     }
 
-    /// As in Kafka, the key of a listener replaces the JAAS file. The key for all listeners, which Kafka lacks, adds to the file.
+    /// As in Kafka, the key of a listener replaces the JAAS file. The key for all listeners, which Kafka
+    /// lacks, adds to the file.
     fn jaas(&self, mechanism: Mechanism, problems: &mut Vec<Problem>) -> Option<JaasConfig> {
         let of_key = self.jaas_of_key(mechanism, problems);
         if self.settings.setting_of_listener(self.listener, Some(mechanism), "sasl.jaas.config").is_some() {
@@ -62,7 +63,8 @@ impl Keys<'_> {
         let name = "sasl.jaas.config";
         let text: Option<String> =
             self.settings.value_of_listener(self.listener, Some(mechanism), name).into();
-        let help = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"USER\" password=\"PASSWORD\";";
+        let help = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"USER\" \
+             password=\"PASSWORD\";";
         match JaasConfig::parse(&text?) {
             Ok(entry) => Some(entry),
             Err(why) => {
@@ -89,7 +91,8 @@ impl Keys<'_> {
     /// `None` if the protocol has no TLS.
     fn tls_of(&self, protocol: SecurityProtocol) -> Option<TlsSettings> {
         let mut tls = protocol.has_tls().then(|| self.tls())?;
-        // As in Kafka (KIP-684): clients with a password need no certificate, unless this listener asks for one.
+        // As in Kafka (KIP-684): clients with a password need no certificate, unless this listener asks for
+        // one.
         let own = self.settings.setting_of_listener(self.listener, None, "ssl.client.auth");
         if protocol.has_sasl() && own.is_none() {
             tls.client_auth = ClientAuth::None;
@@ -140,7 +143,10 @@ pub(super) fn of_listener(
         let what = format!("listener {name} has no certificate");
         problems.push(
             keys.problem("ssl.keystore.location", what)
-                .help("ssl.keystore.location=FILE: the private key and the certificate chain of this broker, as PEM, PKCS12 or JKS")
+                .help(
+                    "ssl.keystore.location=FILE: the private key and the certificate chain of this broker, \
+                     as PEM, PKCS12 or JKS",
+                )
                 .help("or a directory with tls.key and tls.crt, as Kubernetes mounts a secret"),
         );
     }
@@ -205,10 +211,10 @@ fn broker_credentials(keys: &Keys<'_>, problems: &mut Vec<Problem>) -> Option<Cr
             listener.to_lowercase(),
             mechanism.name().to_lowercase()
         );
-        problems.push(
-            keys.problem("sasl.jaas.config", what)
-                .help(format!("{name}=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"USER\" password=\"PASSWORD\";")),
-        );
+        problems.push(keys.problem("sasl.jaas.config", what).help(format!(
+            "{name}=org.apache.kafka.common.security.scram.ScramLoginModule required \
+                     username=\"USER\" password=\"PASSWORD\";"
+        )));
     }
     let (user, password) = login?;
     Some(Credentials { mechanism, user: user.to_owned(), password: password.into() })

@@ -22,8 +22,8 @@ const ALSO_PROTECT: &[&str] = &[
     "super.users",
 ];
 
-/// Adds an error for each refused key, and one warning for each reason why keys have no effect. Makes errors of the warnings about misspelt
-/// keys.
+/// Adds an error for each refused key, and one warning for each reason why keys have no effect. Makes errors
+/// of the warnings about misspelt keys.
 pub fn check(settings: &Settings, keys: &BrokerConfig, problems: &mut Vec<Problem>) {
     let mut unused = Unused::default();
     let of_all = Used::new(keys);
@@ -107,7 +107,8 @@ fn is_built_in(key: &Key, value: &str) -> bool {
 /// What the listeners of a broker, or one of them, use.
 struct Used {
     tls: bool,
-    /// TLS without SASL. `ssl.client.auth` applies to other listeners only if it is set for them, as in Kafka (KIP-684).
+    /// TLS without SASL. `ssl.client.auth` applies to other listeners only if it is set for them, as in Kafka
+    /// (KIP-684).
     only_tls: bool,
     sasl: bool,
     access: bool,

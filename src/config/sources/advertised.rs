@@ -1,4 +1,5 @@
-//! File references in `advertised.listeners`: the address of a load balancer is known only after the broker has started, and it can change.
+//! File references in `advertised.listeners`: the address of a load balancer is known only after the broker
+//! has started, and it can change.
 
 use std::collections::BTreeMap;
 
@@ -17,8 +18,8 @@ fn has_file(text: &str) -> bool {
     text.contains("${file:") || text.contains("${directory:")
 }
 
-/// Fills in the addresses of the entry. An address whose file is missing or empty is left out with a warning, unless no other address
-/// remains.
+/// Fills in the addresses of the entry. An address whose file is missing or empty is left out with a warning,
+/// unless no other address remains.
 pub fn fill_in_addresses(
     entry: &Entry,
     env: &BTreeMap<String, String>,

@@ -12,7 +12,8 @@ use crate::problem::Problem;
 use crate::registry::BROKER_KEYS;
 use crate::value::{self, Value};
 
-/// Returns the TOML of a properties file. Keys without effect become comments with the reason; placeholders stay unchanged.
+/// Returns the TOML of a properties file. Keys without effect become comments with the reason; placeholders
+/// stay unchanged.
 pub fn to_toml(path: &str, text: &str) -> (String, Vec<Problem>) {
     let mut problems = Vec::new();
     let mut toml = format!("# Made from {path} by `ketcd config convert`.\n");

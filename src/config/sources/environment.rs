@@ -1,7 +1,7 @@
 //! Reads configuration keys from `KAFKA_*`, `KAFKA_CFG_*` and `KETCD_*` variables.
 //!
-//! As in Kafka's images, `_` stands for a dot, `__` for an underscore and `___` for a dash. The last two occur only in names of listeners
-//! and of SASL mechanisms.
+//! As in Kafka's images, `_` stands for a dot, `__` for an underscore and `___` for a dash. The last two
+//! occur only in names of listeners and of SASL mechanisms.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -31,8 +31,8 @@ const NOT_KEYS: &[&str] = &[
     "KETCD_COMMAND_CONFIG",
 ];
 
-/// Variables that configure the JVM, or that scripts of Kafka's images turn into files and commands. They are listed as without effect. An
-/// underscore at the end stands for all names that continue there.
+/// Variables that configure the JVM, or that scripts of Kafka's images turn into files and commands. They are
+/// listed as without effect. An underscore at the end stands for all names that continue there.
 const IMAGE_VARIABLES: &[&str] = &[
     "KAFKA_OPTS",
     "KAFKA_HEAP_OPTS",
@@ -133,7 +133,8 @@ pub fn read(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<
     entries
 }
 
-/// Kafka's images write their variables into a properties file, where a line that ends in a backslash goes on in the next one.
+/// Kafka's images write their variables into a properties file, where a line that ends in a backslash goes on
+/// in the next one.
 fn join_continued_lines(value: &str) -> String {
     let value = value.replace("\\\r\n", "\\\n");
     let mut parts = value.split("\\\n");
@@ -141,7 +142,8 @@ fn join_continued_lines(value: &str) -> String {
     first.into_iter().chain(parts.map(|part| part.trim_start_matches([' ', '\t']))).collect()
 }
 
-/// The variables of a file for `docker run --env-file`, Compose or systemd. `None` if a line is not `NAME=VALUE` with a name in capitals.
+/// The variables of a file for `docker run --env-file`, Compose or systemd. `None` if a line is not
+/// `NAME=VALUE` with a name in capitals.
 pub fn in_file(text: &str) -> Option<BTreeMap<String, String>> {
     let lines =
         text.split(['\n', '\r']).map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
@@ -160,7 +162,8 @@ pub fn in_file(text: &str) -> Option<BTreeMap<String, String>> {
     variables.collect()
 }
 
-/// The entries for [`SECRET_FILES`]. A password that cannot be read is only a warning, because the store may need none.
+/// The entries for [`SECRET_FILES`]. A password that cannot be read is only a warning, because the store may
+/// need none.
 fn secret_files(env: &BTreeMap<String, String>, read: &ReadText, problems: &mut Vec<Problem>) -> Vec<Entry> {
     let mut entries = Vec::new();
     for (variable, key) in SECRET_FILES {
@@ -231,7 +234,8 @@ fn padded(list: &str, count: usize) -> impl Iterator<Item = &str> {
     list.split(',').chain(std::iter::repeat("")).take(count)
 }
 
-/// Whether Kubernetes or Docker set the variable for a Service: `KETCD_PORT=tcp://10.0.0.1:9092`, `KETCD_SERVICE_HOST`.
+/// Whether Kubernetes or Docker set the variable for a Service: `KETCD_PORT=tcp://10.0.0.1:9092`,
+/// `KETCD_SERVICE_HOST`.
 pub fn is_service_variable(variable: &str, value: &str) -> bool {
     let is_port = variable.split_once("_PORT").is_some_and(|(_, rest)| {
         (rest.is_empty() && value.contains("://"))
@@ -277,7 +281,8 @@ fn read_secret(
     }
 }
 
-/// An unknown variable: a mistyped `KETCD_` one is an error, anything else a warning, since other programs use such names too.
+/// An unknown variable: a mistyped `KETCD_` one is an error, anything else a warning, since other programs
+/// use such names too.
 fn unknown(prefix: &str, rest: &str, name: &str, origin: &Origin) -> Problem {
     let near = BROKER_KEYS.nearest(name);
     let is_own = prefix == "KETCD_" && near.is_some();

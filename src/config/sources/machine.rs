@@ -15,7 +15,8 @@ pub fn host_name(env: &BTreeMap<String, String>, read: &ReadText) -> String {
         .unwrap_or_else(|| "localhost".to_owned())
 }
 
-/// Memory that this process may use, in bytes: the smallest of the limits of its control groups (v2 or v1) and the machine's memory.
+/// Memory that this process may use, in bytes: the smallest of the limits of its control groups (v2 or v1)
+/// and the machine's memory.
 pub fn memory_limit_bytes(read: &ReadText) -> Option<u64> {
     let own = read(Path::new("/proc/self/cgroup")).unwrap_or_default();
     let machine = read(Path::new("/proc/meminfo")).ok().and_then(|text| {
@@ -27,10 +28,11 @@ pub fn memory_limit_bytes(read: &ReadText) -> Option<u64> {
     groups.chain(machine).min()
 }
 
-/// Returns the files with the memory limits of this process. `own` is `/proc/self/cgroup`, with lines `0::PATH` (v2) and `N:memory:PATH`
-/// (v1).
+/// Returns the files with the memory limits of this process. `own` is `/proc/self/cgroup`, with lines
+/// `0::PATH` (v2) and `N:memory:PATH` (v1).
 ///
-/// In a container, the files of its own group are mounted at the root. On a host, the limits of the parent groups apply as well.
+/// In a container, the files of its own group are mounted at the root. On a host, the limits of the parent
+/// groups apply as well.
 fn limit_files(own: &str) -> Vec<PathBuf> {
     const V2: (&str, &str) = ("/sys/fs/cgroup", "memory.max");
     const V1: (&str, &str) = ("/sys/fs/cgroup/memory", "memory.limit_in_bytes");

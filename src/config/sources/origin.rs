@@ -23,7 +23,8 @@ impl Entry {
         Self { name: name.to_owned(), value: value.to_owned(), origin }
     }
 
-    /// The value that a flag of the command line gives to a key: `--port 9093` sets `listeners`. `flag` is as written.
+    /// The value that a flag of the command line gives to a key: `--port 9093` sets `listeners`. `flag` is as
+    /// written.
     pub fn of_flag(flag: &str, key: &str, value: String) -> Self {
         Self { name: key.to_owned(), value, origin: Origin::Flag { flag: flag.to_owned() } }
     }

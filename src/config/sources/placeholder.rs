@@ -1,6 +1,8 @@
-//! `${env:NAME}`, `${file:PATH}`, `${file:PATH:KEY}`, `${directory:DIR:FILE}` in values of files, environment and flags.
+//! `${env:NAME}`, `${file:PATH}`, `${file:PATH:KEY}`, `${directory:DIR:FILE}` in values of files, environment
+//! and flags.
 //!
-//! Never in dynamic values: those come from clients, which must not be able to read the broker's files (rule X18).
+//! Never in dynamic values: those come from clients, which must not be able to read the broker's files
+//! (rule X18).
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -11,8 +13,8 @@ use super::origin::ReadText;
 use super::properties;
 use super::template::{Pod, TEMPLATE_KEYS, push_value};
 
-/// Other names of the kinds of placeholders: with `config.providers.secrets.class=..DirectoryConfigProvider`, `${secrets:` is
-/// `${directory:`.
+/// Other names of the kinds of placeholders: with `config.providers.secrets.class=..DirectoryConfigProvider`,
+/// `${secrets:` is `${directory:`.
 #[derive(Debug, Default)]
 pub struct Providers(BTreeMap<String, &'static str>);
 
@@ -38,7 +40,8 @@ impl Providers {
     }
 }
 
-/// Returns the text of a value of `key` with its templates and placeholders filled in. The value of a placeholder may contain templates.
+/// Returns the text of a value of `key` with its templates and placeholders filled in. The value of a
+/// placeholder may contain templates.
 pub fn fill_in(
     key: &str,
     text: &str,

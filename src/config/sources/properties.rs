@@ -6,7 +6,8 @@ use java_properties::{LineContent, PropertiesIter};
 use super::origin::{Entry, Origin};
 use crate::problem::Problem;
 
-/// Reads every `key=value` of `text`. If a key occurs twice, the last one applies, as in Java, with a warning.
+/// Reads every `key=value` of `text`. If a key occurs twice, the last one applies, as in Java, with a
+/// warning.
 pub fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
     let mut entries: Vec<Entry> = Vec::new();
     for line in PropertiesIter::new_with_encoding(text.as_bytes(), UTF_8) {

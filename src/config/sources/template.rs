@@ -1,4 +1,5 @@
-//! Templates such as `{pod}`, `{ordinal}` and `{31092+ordinal}`: values that differ between pods, without a shell in the image.
+//! Templates such as `{pod}`, `{ordinal}` and `{31092+ordinal}`: values that differ between pods, without a
+//! shell in the image.
 
 use std::collections::BTreeMap;
 use std::net::{IpAddr, Ipv6Addr};
@@ -10,7 +11,8 @@ use super::origin::ReadText;
 pub const TEMPLATE_KEYS: &[&str] =
     &["advertised.listeners", "listeners", "broker.rack", "broker.node", "node.id", "broker.id", "log.dirs"];
 
-/// The variable with the number of a pod in its StatefulSet. In Kubernetes, only such pods have the label for it.
+/// The variable with the number of a pod in its StatefulSet. In Kubernetes, only such pods have the label for
+/// it.
 const POD_INDEX: &str = "POD_INDEX";
 
 /// Fields, the environment variable with the value of each, and the Kubernetes source of that variable.
@@ -37,7 +39,8 @@ impl<'a> Pod<'a> {
         Self { env, read }
     }
 
-    /// Replaces every `{field}` and `{number+ordinal}` of `text`. Fields inside `${..}` are replaced too, but the placeholder stays.
+    /// Replaces every `{field}` and `{number+ordinal}` of `text`. Fields inside `${..}` are replaced too, but
+    /// the placeholder stays.
     pub fn resolve(&self, text: &str) -> Result<String, String> {
         let mut resolved = String::new();
         let mut rest = text;
@@ -115,7 +118,8 @@ impl<'a> Pod<'a> {
         self.stateful_name().and_then(|_| self.value("node_name").ok())
     }
 
-    /// Whether this is a pod of a StatefulSet, and `host` is none of the names and addresses that only work inside of Kubernetes.
+    /// Whether this is a pod of a StatefulSet, and `host` is none of the names and addresses that only work
+    /// inside of Kubernetes.
     pub fn is_reached_from_outside_at(&self, host: &str) -> bool {
         let Some(pod) = self.stateful_name() else { return false };
         if let Ok(address) = host.parse::<IpAddr>() {
@@ -193,15 +197,16 @@ mod tests {
         let error = |text| resolve(text, &[("HOSTNAME", "web"), ("HOST_IP", "")]).unwrap_err();
         assert_eq!(
             error("{host_ip}"),
-            "has the field {host_ip}, but the environment has no HOST_IP (on Kubernetes: fieldRef status.hostIP)"
+            "has the field {host_ip}, but the environment has no HOST_IP (on Kubernetes: fieldRef \
+             status.hostIP)"
         );
         assert!(error("{zone}").contains("no ZONE (on Kubernetes: fieldRef metadata.labels['topology"));
         assert!(error("{ordinal}").contains("POD_INDEX is not set and the name \"web\" does not end in one"));
         assert_eq!(error("{pod"), "has a { without its }");
         assert_eq!(
             error("{podd}"),
-            "has the unknown field {podd} (known: {pod}, {ordinal}, {namespace}, {service}, {pod_ip}, {host_ip}, \
-             {node_name}, {zone}, {NUMBER+ordinal})"
+            "has the unknown field {podd} (known: {pod}, {ordinal}, {namespace}, {service}, {pod_ip}, \
+             {host_ip}, {node_name}, {zone}, {NUMBER+ordinal})"
         );
         assert!(error("{x+ordinal}").contains("a number must stand before +"));
     }

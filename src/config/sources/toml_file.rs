@@ -9,7 +9,8 @@ use toml::de::{DeTable, DeValue};
 use super::origin::{Entry, Origin};
 use crate::problem::Problem;
 
-/// Reads every value of `text`, flattened to dotted names. All parts that are not TOML are added to `problems`.
+/// Reads every value of `text`, flattened to dotted names. All parts that are not TOML are added to
+/// `problems`.
 pub fn read(path: &str, text: &str, problems: &mut Vec<Problem>) -> Vec<Entry> {
     let (table, errors) = DeTable::parse_recoverable(text);
     let mut reader = Reader { path, text, entries: Vec::new(), problems };

@@ -402,11 +402,13 @@ fn rejected_changes_report_key_value_and_rule() {
         ),
         (
             set("remote.storage.enable", "true"),
-            "Invalid value true for configuration remote.storage.enable: it needs remote.storage.url on all brokers",
+            "Invalid value true for configuration remote.storage.enable: it needs remote.storage.url on all \
+             brokers",
         ),
         (
             set("max.compaction.lag.ms", "${file:/etc/passwd}"),
-            "Invalid value ${file:/etc/passwd} for configuration max.compaction.lag.ms: Not a number of type LONG",
+            "Invalid value ${file:/etc/passwd} for configuration max.compaction.lag.ms: Not a number of \
+             type LONG",
         ),
     ] {
         let error = topic(change);
@@ -541,14 +543,18 @@ fn log_cleaner_configuration_follows_dynamic_keys() {
 
 #[test]
 fn security_of_a_listener_has_its_own_keys_before_common_ones() {
-    let text = "listeners=INSIDE://:9092,OUT_SIDE://:9093\nlistener.security.protocol.map=INSIDE:SASL_PLAINTEXT,OUT_SIDE:SASL_SSL\n\
-                inter.broker.listener.name=INSIDE\nsasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
-                sasl.enabled.mechanisms=SCRAM-SHA-512\nssl.keystore.location=/common.pem\nsuper.users=User:broker;User:admin\n\
-                authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-                listener.name.out_side.ssl.keystore.location=/outside\nlistener.name.out_side.sasl.enabled.mechanisms=PLAIN\n\
-                listener.name.out_side.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_ann=\"x\";\n\
-                listener.name.inside.scram-sha-512.sasl.jaas.config=ScramLoginModule required username=\"broker\" password=\"y\";\n\
-                scram.initial.users=broker=y\n";
+    let text = "listeners=INSIDE://:9092,OUT_SIDE://:9093\n\
+        listener.security.protocol.map=INSIDE:SASL_PLAINTEXT,OUT_SIDE:SASL_SSL\n\
+        inter.broker.listener.name=INSIDE\nsasl.mechanism.inter.broker.protocol=SCRAM-SHA-512\n\
+        sasl.enabled.mechanisms=SCRAM-SHA-512\nssl.keystore.location=/common.pem\n\
+        super.users=User:broker;User:admin\n\
+        authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
+        listener.name.out_side.ssl.keystore.location=/outside\n\
+        listener.name.out_side.sasl.enabled.mechanisms=PLAIN\n\
+        listener.name.out_side.plain.sasl.jaas.config=\
+        org.apache.kafka.common.security.plain.PlainLoginModule required user_ann=\"x\";\n\
+        listener.name.inside.scram-sha-512.sasl.jaas.config=ScramLoginModule required username=\"broker\" \
+        password=\"y\";\nscram.initial.users=broker=y\n";
     let mut options = options(Mode::Broker);
     options.set = vec!["etcd.endpoints=embedded".to_owned()];
     let config = load_file(options, "server.properties", text).unwrap();

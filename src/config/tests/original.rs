@@ -1,5 +1,5 @@
-//! Loads what people bring from Apache Kafka, from other images and from Strimzi (`tests/fixtures/config/original`). Converted files have
-//! the same effect.
+//! Loads what people bring from Apache Kafka, from other images and from Strimzi
+//! (`tests/fixtures/config/original`). Converted files have the same effect.
 
 use std::collections::BTreeMap;
 
@@ -124,7 +124,7 @@ fn placeholders_can_have_the_names_of_other_providers() {
 #[test]
 fn conversion_keeps_keys_of_single_listeners_and_refused_keys() {
     let text = "listeners=IN://:9092,OUT://:9093\nlistener.security.protocol.map=IN:PLAINTEXT,OUT:SSL\n\
-                inter.broker.listener.name=IN\nlistener.name.out.ssl.keystore.location=/certificates\nmy.own.key=1\n";
+        inter.broker.listener.name=IN\nlistener.name.out.ssl.keystore.location=/certificates\nmy.own.key=1\n";
     let original = load_file(one_broker(), "server.properties", text).unwrap();
     let (toml, _) = to_toml("server.properties", text);
     let converted = load_file(one_broker(), "ketcd.toml", &toml).unwrap();

@@ -69,17 +69,23 @@ fn incomplete_and_unsupported_security_is_rejected() {
         "server.properties",
         "listeners=SASL_SSL://:9093\nsecurity.inter.broker.protocol=SASL_SSL\nsuper.users=admin\n\
          authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer\n\
-         ssl.engine.factory.class=x\nremote.log.storage.system.enable=true\nlistener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN,GSSAPI\n\
-         ssl.principal.mapping.rules=CN\nscram.initial.users=admin\n",
+         ssl.engine.factory.class=x\nremote.log.storage.system.enable=true\n\
+         listener.name.sasl_ssl.sasl.enabled.mechanisms=PLAIN,GSSAPI\nssl.principal.mapping.rules=CN\n\
+         scram.initial.users=admin\n",
     );
     for headline in [
-        "error: ssl.engine.factory.class = \"x\" is refused\n  --> server.properties:5\nhelp: ketcd runs no Java classes",
-        "error: remote.log.storage.system.enable = true needs remote.storage.url\n  --> server.properties:6\n",
+        "error: ssl.engine.factory.class = \"x\" is refused\n  --> server.properties:5\n\
+         help: ketcd runs no Java classes",
+        "error: remote.log.storage.system.enable = true needs remote.storage.url\n  --> \
+         server.properties:6\n",
         "error: listener SASL_SSL has no certificate\n",
-        "error: ssl.principal.mapping.rules is malformed: \"CN\" begins neither with RULE: nor with DEFAULT\n  --> server.properties:8\n",
-        "error: sasl.enabled.mechanisms has GSSAPI, which ketcd does not support\n  --> server.properties:7\nhelp: supported are SCRAM-SHA-512, SCRAM-SHA-256, OAUTHBEARER, PLAIN\n",
+        "error: ssl.principal.mapping.rules is malformed: \"CN\" begins neither with RULE: nor with \
+         DEFAULT\n  --> server.properties:8\n",
+        "error: sasl.enabled.mechanisms has GSSAPI, which ketcd does not support\n  --> server.properties:7\n\
+         help: supported are SCRAM-SHA-512, SCRAM-SHA-256, OAUTHBEARER, PLAIN\n",
         "error: sasl.mechanism.inter.broker.protocol = \"GSSAPI\", which ketcd does not support\n",
-        "error: super.users has \"admin\", which is not a principal\n  --> server.properties:3\nhelp: write User:admin",
+        "error: super.users has \"admin\", which is not a principal\n  --> server.properties:3\n\
+         help: write User:admin",
         "error: scram.initial.users has an entry that is not NAME=PASSWORD\n",
         "8 configuration errors",
     ] {
@@ -108,8 +114,8 @@ fn tokens_need_keys_and_logins_need_an_encrypted_etcd() {
 fn help_lists_only_mechanisms_that_work_between_brokers() {
     let report = report(
         "server.properties",
-        "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=OAUTHBEARER\nsecurity.inter.broker.protocol=SASL_PLAINTEXT\n\
-         sasl.mechanism.inter.broker.protocol=OAUTHBEARER\n",
+        "listeners=SASL_PLAINTEXT://:9092\nsasl.enabled.mechanisms=OAUTHBEARER\n\
+         security.inter.broker.protocol=SASL_PLAINTEXT\nsasl.mechanism.inter.broker.protocol=OAUTHBEARER\n",
     );
     assert!(report.contains("help: supported are SCRAM-SHA-512, SCRAM-SHA-256, PLAIN\n"), "{report}");
 }
@@ -118,14 +124,16 @@ fn help_lists_only_mechanisms_that_work_between_brokers() {
 fn contradicting_listeners_are_reported() {
     let report = report(
         "server.properties",
-        "listeners=A://:9092,B://:9092,A://[::1]:1\nadvertised.listeners=C://host:1\ninter.broker.listener.name=D\n",
+        "listeners=A://:9092,B://:9092,A://[::1]:1\nadvertised.listeners=C://host:1\n\
+         inter.broker.listener.name=D\n",
     );
     for headline in [
         "error: listeners has port 9092 twice: A://:9092 and B://:9092\n",
         "error: listeners names A twice: A://:9092 and A://[::1]:1\n",
         "error: listener B://:9092 has no security protocol\n",
         "error: advertised.listeners = \"C://host:1\" names no listener\n  --> server.properties:2\n",
-        "error: inter.broker.listener.name = \"D\" is not an advertised listener\n  --> server.properties:3\n",
+        "error: inter.broker.listener.name = \"D\" is not an advertised listener\n  --> \
+         server.properties:3\n",
     ] {
         assert!(report.contains(headline), "{headline} is not in\n{report}");
     }
@@ -179,7 +187,8 @@ fn inter_broker_protocol_must_belong_to_a_listener_and_be_set_once() {
         "security.inter.broker.protocol=SSL\ninter.broker.listener.name=PLAINTEXT\n",
     );
     let other = self::report("server.properties", "security.inter.broker.protocol=SSL\n");
-    let headline = "error: security.inter.broker.protocol = \"SSL\" is not the protocol of an advertised listener\n  --> server.properties:1\n";
+    let headline = "error: security.inter.broker.protocol = \"SSL\" is not the protocol of an advertised \
+        listener\n  --> server.properties:1\n";
     assert!(other.contains(headline), "{other}");
     let headline = "error: security.inter.broker.protocol and inter.broker.listener.name are both set\n";
     assert!(report.contains(headline), "{headline} is not in\n{report}");
@@ -209,10 +218,11 @@ fn misspelt_variables_are_reported_without_secrets() {
     .into();
     let report = load(&options).unwrap_err().to_string();
     for headline in [
-        "warning: KAFKA_NUM_PARTITION is not a key of Kafka or ketcd\n  --> environment variable KAFKA_NUM_PARTITION\n\
-         help: did you mean KAFKA_NUM_PARTITIONS?\n",
+        "warning: KAFKA_NUM_PARTITION is not a key of Kafka or ketcd\n  --> environment variable \
+         KAFKA_NUM_PARTITION\nhelp: did you mean KAFKA_NUM_PARTITIONS?\n",
         "error: KETCD_NUM_PARTITION is not a key of Kafka or ketcd\n",
-        "error: etcd.session.ttl = \"1s\" must be from 2000 to 300000\n  --> environment variable KETCD_ETCD_SESSION_TTL\n",
+        "error: etcd.session.ttl = \"1s\" must be from 2000 to 300000\n  --> environment variable \
+         KETCD_ETCD_SESSION_TTL\n",
         "error: etcd.password is set without etcd.user\n",
         "3 configuration errors",
     ] {
@@ -229,15 +239,14 @@ fn unknown_keys_of_properties_file_are_warnings() {
         load_file(options, "server.properties", "my.plugin.key=1\nlog.dirs=a\nlog.dirs=b\n").unwrap_err();
     assert_eq!(
         report.to_string(),
-        "warning: log.dirs is set twice\n  --> server.properties:3\n  also at server.properties:2; this one applies\n\
-         help: remove one of them\n\
+        "warning: log.dirs is set twice\n  --> server.properties:3\n  also at server.properties:2; this one \
+         applies\nhelp: remove one of them\n\
          warning: my.plugin.key is not a key of Kafka or ketcd\n  --> server.properties:1\n\
          help: `ketcd config list` shows every key\n\
          error: \"num.partitions\" is not key=value\n  --> command line: --set num.partitions\n\
          help: --set num.partitions=3\n\
          error: nothing.like.it is not a key of Kafka or ketcd\n  --> command line: --set nothing.like.it\n\
-         help: `ketcd config list` shows every key\n\
-         2 configuration errors"
+         help: `ketcd config list` shows every key\n2 configuration errors"
     );
 }
 

@@ -12,9 +12,10 @@ use crate::sources::origin::Mode;
 fn ketcd_toml() -> String {
     let mut text = String::from(
         "# All keys that take effect, with their defaults. Uncomment what you change.\n\
-         # Times can be written as \"7d\" or \"1h 30m\", sizes as \"64MiB\". `ketcd config explain KEY` shows more about a key,\n\
-         # `ketcd config check FILE` finds errors, `ketcd config show --origin` shows where each value comes from.\n\
-         # Generated from the registry of keys (src/config/registry).\n",
+         # Times can be written as \"7d\" or \"1h 30m\", sizes as \"64MiB\". `ketcd config explain KEY` \
+         shows more about a key,\n\
+         # `ketcd config check FILE` finds errors, `ketcd config show --origin` shows where each value comes \
+         from.\n# Generated from the registry of keys (src/config/registry).\n",
     );
     let mut headings: Vec<&str> = Vec::new();
     for key in BROKER_KEYS.keys.iter().filter(|key| listed(key)) {
@@ -37,8 +38,9 @@ fn ketcd_toml() -> String {
 /// `config/dev.toml`: what `ketcd dev` sets over the defaults.
 fn dev_toml() -> String {
     let mut text = String::from(
-        "# What `ketcd dev` sets instead of the defaults in config/ketcd.toml: one node with an embedded etcd.\n\
-         # `ketcd broker --config config/dev.toml` does the same. Generated from src/config/sources/origin.rs.\n\n",
+        "# What `ketcd dev` sets instead of the defaults in config/ketcd.toml: one node with an embedded \
+         etcd.\n# `ketcd broker --config config/dev.toml` does the same. Generated from \
+         src/config/sources/origin.rs.\n\n",
     );
     for (name, value) in Mode::Dev.bundle() {
         if let Some(key) = BROKER_KEYS.get(name) {
@@ -51,7 +53,8 @@ fn dev_toml() -> String {
 /// `config/server.properties`: a production broker in Kafka's format.
 fn server_properties() -> String {
     let mut text = String::from(
-        "# A broker of a cluster, in the format of Kafka's server.properties. Existing files work too: etcd.endpoints replaces\n\
+        "# A broker of a cluster, in the format of Kafka's server.properties. Existing files work too: \
+         etcd.endpoints replaces\n\
          # the keys of Kafka's metadata quorum, which have no effect. Generated from the registry of keys.\n",
     );
     for (name, value) in SERVER_PROPERTIES {

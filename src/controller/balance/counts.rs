@@ -15,8 +15,8 @@ pub(super) struct Step {
     pub to: BrokerId,
 }
 
-/// For a pair of brokers and a topic: how many more replicas of the topic the first broker has, and the partitions that may move to
-/// the second. The last partition moves first.
+/// For a pair of brokers and a topic: how many more replicas of the topic the first broker has, and the
+/// partitions that may move to the second. The last partition moves first.
 type TopicImbalance = (isize, TopicId, Vec<usize>);
 type Movable = BTreeMap<(BrokerId, BrokerId), BinaryHeap<TopicImbalance>>;
 

@@ -1,7 +1,8 @@
 //! Among assignments with even numbers of replicas, finds one with even disks.
 //!
-//! The load of a broker is the size of its assigned replicas as a part of its disks. Unlike the used space, that does not depend on copies
-//! and removals under way. Each exchange brings two loads closer together, so plans do not move replicas back and forth.
+//! The load of a broker is the size of its assigned replicas as a part of its disks. Unlike the used space,
+//! that does not depend on copies and removals under way. Each exchange brings two loads closer together, so
+//! plans do not move replicas back and forth.
 
 use std::collections::BTreeSet;
 
@@ -10,7 +11,8 @@ use ketcd_base::types::BrokerId;
 use super::Draft;
 use super::counts::Step;
 
-/// A replica that must move anyway is chosen by its size, not by its topic, if two loads would differ by this part of the larger one.
+/// A replica that must move anyway is chosen by its size, not by its topic, if two loads would differ by this
+/// part of the larger one.
 const CHOICE_TOLERANCE: f64 = 0.04;
 /// Additional copies are worth their cost if two loads differ by this part of a disk.
 const EXCHANGE_TOLERANCE: f64 = 0.05;
@@ -36,7 +38,8 @@ impl Contents {
 }
 
 impl Draft<'_> {
-    /// As [`Draft::even_replicas`], with as many copies. Which replicas should move depends on where all moves lead, so it plans ahead.
+    /// As [`Draft::even_replicas`], with as many copies. Which replicas should move depends on where all
+    /// moves lead, so it plans ahead.
     pub(super) fn even_replicas_by_size(&mut self) {
         let mut ahead = Self { most: usize::MAX, ..self.clone() };
         let mut steps = Vec::new();
@@ -109,7 +112,8 @@ impl Draft<'_> {
 
         let mut of_empty = self.contents.get(&empty)?.by_size.iter();
         let (small_bytes, small) = *of_empty.find(|(_, index)| self.is_valid_move(*index, empty, full))?;
-        // A disk beyond its limit may give without taking. For any other one, the next plan could move the same replica back.
+        // A disk beyond its limit may give without taking. For any other one, the next plan could move the
+        // same replica back.
         if !self.has_room(full, small_bytes) && self.members.get(&full)?.room_bytes > 0 {
             return None;
         }

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use ketcd_base::types::BrokerId;
 
-/// Reorders the replicas so that the brokers in `takers` are preferred leaders of equally many partitions. Partitions for which
-/// `stays` returns true are not changed or counted.
+/// Reorders the replicas so that the brokers in `takers` are preferred leaders of equally many partitions.
+/// Partitions for which `stays` returns true are not changed or counted.
 pub(super) fn even(
     takers: &BTreeSet<BrokerId>,
     replicas: Vec<Vec<BrokerId>>,
@@ -30,8 +30,8 @@ struct Order<'a> {
     replicas: Vec<Vec<BrokerId>>,
     /// The number of partitions that each broker leads.
     counts: BTreeMap<BrokerId, usize>,
-    /// For each pair of brokers, the partitions that the first leads and the second could lead. Outdated entries are removed when
-    /// they are read.
+    /// For each pair of brokers, the partitions that the first leads and the second could lead. Outdated
+    /// entries are removed when they are read.
     next: BTreeMap<(BrokerId, BrokerId), Vec<usize>>,
 }
 
@@ -77,8 +77,8 @@ impl Order<'_> {
         }
     }
 
-    /// Finds a chain of leader changes that moves one leadership from a broker with many to a broker with few. Brokers within the
-    /// chain get one and give one.
+    /// Finds a chain of leader changes that moves one leadership from a broker with many to a broker with
+    /// few. Brokers within the chain get one and give one.
     fn path(&mut self) -> Option<Vec<(usize, BrokerId)>> {
         let mut brokers: Vec<(usize, BrokerId)> =
             self.counts.iter().map(|(id, count)| (*count, *id)).collect();

@@ -1,10 +1,12 @@
 //! Computes reassignments that balance replicas and leaders over the brokers. Pure.
 //!
-//! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks and then nodes as possible, even
-//! out the number of replicas, then their bytes, then the number of preferred leaders. Each step uses only the current assignment, so a plan
-//! can be applied a few moves at a time and computed again in between. This terminates, because no move undoes what an earlier step has gained.
+//! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks and
+//! then nodes as possible, even out the number of replicas, then their bytes, then the number of preferred
+//! leaders. Each step uses only the current assignment, so a plan can be applied a few moves at a time and
+//! computed again in between. This terminates, because no move undoes what an earlier step has gained.
 //!
-//! No step gives a broker more than it has room for. A replica that leaves makes no room, because it is removed last (rule U4).
+//! No step gives a broker more than it has room for. A replica that leaves makes no room, because it is
+//! removed last (rule U4).
 
 mod counts;
 mod disks;
@@ -88,7 +90,8 @@ pub struct Move {
 pub struct Plan {
     /// Partitions whose replicas change.
     pub moves: Vec<Move>,
-    /// Partitions whose preferred leader changes without a copy. Empty while [`Plan::moves`] is limited by `most`.
+    /// Partitions whose preferred leader changes without a copy. Empty while [`Plan::moves`] is limited by
+    /// `most`.
     pub leaders: Vec<Move>,
     /// Partitions with a replica on a leaving broker that no other broker can take.
     pub stuck: Vec<(TopicId, i32)>,
@@ -111,7 +114,8 @@ impl Plan {
 pub enum Goal {
     /// Only move replicas away from leaving brokers.
     Leave,
-    /// The same for brokers that are gone. A replica in the rack of another one is better than none, if only that rack has room.
+    /// The same for brokers that are gone. A replica in the rack of another one is better than none, if only
+    /// that rack has room.
     Replace,
     /// Also balance all brokers. No replica moves only because it shares a node.
     Even,
@@ -121,11 +125,12 @@ pub enum Goal {
     Back,
 }
 
-/// Computes the next moves, in the order of topics and partitions. They change at most `most` partitions, or one more to complete an
-/// exchange. Deterministic.
+/// Computes the next moves, in the order of topics and partitions. They change at most `most` partitions, or
+/// one more to complete an exchange. Deterministic.
 ///
 /// # Cost
-/// A rebalance plans all of its moves to choose the next ones, so it must not run on a thread that serves requests.
+/// A rebalance plans all of its moves to choose the next ones, so it must not run on a thread that serves
+/// requests.
 pub fn plan(members: &[Member], partitions: &[PartitionAssignment], goal: Goal, most: usize) -> Plan {
     let locations = Locations::new(members);
     let mut draft = Draft::new(members, &locations, partitions, most);
@@ -266,8 +271,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// The best broker to replace `from`: in a rack without another replica of the partition if possible, then on the node with the
-    /// fewest of them, then with the fewest replicas in total, then of the topic.
+    /// The best broker to replace `from`: in a rack without another replica of the partition if possible,
+    /// then on the node with the fewest of them, then with the fewest replicas in total, then of the topic.
     fn taker(&self, index: usize, from: BrokerId) -> Option<BrokerId> {
         let PartitionAssignment { topic, size_bytes, .. } = *self.partitions.get(index)?;
         let replicas = self.replicas_of(index);
@@ -278,7 +283,8 @@ impl<'a> Draft<'a> {
         })
     }
 
-    /// Whether the partition would be spread worse than now, and than with a broker that lacks room or cannot take it at the moment.
+    /// Whether the partition would be spread worse than now, and than with a broker that lacks room or cannot
+    /// take it at the moment.
     fn loses_spread(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         let replicas = self.replicas_of(index);
         let shared = |id| self.shared_places(replicas, from, id);
@@ -286,7 +292,8 @@ impl<'a> Draft<'a> {
         shared(from) < shared(to) && staying.any(|id| !replicas.contains(&id) && shared(id) < shared(to))
     }
 
-    /// Whether a replica other than that on `from` is in the rack of the broker `id`, and how many are on its node.
+    /// Whether a replica other than that on `from` is in the rack of the broker `id`, and how many are on its
+    /// node.
     fn shared_places(&self, replicas: &[BrokerId], from: BrokerId, id: BrokerId) -> (bool, usize) {
         let shares_rack = replicas
             .iter()
@@ -393,8 +400,8 @@ impl<'a> Draft<'a> {
         }
     }
 
-    /// Moves replicas that are on the same node to nodes that the partition uses less: from the broker with the most replicas to that with
-    /// the fewest.
+    /// Moves replicas that are on the same node to nodes that the partition uses less: from the broker with
+    /// the most replicas to that with the fewest.
     fn spread_over_nodes(&mut self) {
         for index in 0..self.partitions.len() {
             while self.is_open(index) {
@@ -419,7 +426,8 @@ impl<'a> Draft<'a> {
         self.has_room(to, self.size_of(index)) && self.is_valid_move(index, from, to)
     }
 
-    /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the partition is spread no worse.
+    /// Whether a replica may move from `from` to `to`: `to` has no replica of the partition, and the
+    /// partition is spread no worse.
     fn is_valid_move(&self, index: usize, from: BrokerId, to: BrokerId) -> bool {
         let replicas = self.replicas_of(index);
         replicas.contains(&from)

@@ -106,7 +106,8 @@ fn measure(members: &mut [Member], partitions: &[PartitionAssignment]) {
     }
 }
 
-/// Rebalances as the controller does, and checks the room at each step. Returns the bytes of each broker, and the number of copies.
+/// Rebalances as the controller does, and checks the room at each step. Returns the bytes of each broker, and
+/// the number of copies.
 fn rebalance(
     mut members: Vec<Member>,
     mut partitions: Vec<PartitionAssignment>,
@@ -304,7 +305,8 @@ fn replicas_that_share_a_node_move_only_if_that_is_the_goal() {
     assert!(!applied(&partitions, &plan(&brokers, &partitions, Goal::Spread, usize::MAX)).iter().any(shares));
 }
 
-/// A random cluster: brokers in racks and on nodes (0: none), some leaving or keeping their replicas, and randomly placed topics.
+/// A random cluster: brokers in racks and on nodes (0: none), some leaving or keeping their replicas, and
+/// randomly placed topics.
 fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<PartitionAssignment>)> {
     (2..8_usize, 0..4_usize, 0..5_usize).prop_flat_map(|(brokers, racks, nodes)| {
         let parts = prop::collection::vec(

@@ -1,4 +1,5 @@
-//! Code common to consumer groups and share groups: the coordinator assigns their partitions, and members only send heartbeats.
+//! Code common to consumer groups and share groups: the coordinator assigns their partitions, and members
+//! only send heartbeats.
 
 use ketcd_base::types::Millis;
 use ketcd_metadata::image::ClusterImage;
@@ -60,13 +61,14 @@ pub fn named(image: &ClusterImage, partitions: &Partitions) -> DescribedAssignme
     DescribedAssignment { topics: named.collect() }
 }
 
-/// The heartbeat interval of a member that is about to get another assignment: a tenth of the configured one, but at least 100 ms. Kafka
-/// always returns the configured one.
+/// The heartbeat interval of a member that is about to get another assignment: a tenth of the configured one,
+/// but at least 100 ms. Kafka always returns the configured one.
 pub fn short_interval(interval_ms: i32) -> i32 {
     (interval_ms / 10).max(100).min(interval_ms)
 }
 
-/// Time until the next target may be computed (KIP-1263). `assigned_at`: when the last one was; 0 if that is not known.
+/// Time until the next target may be computed (KIP-1263). `assigned_at`: when the last one was; 0 if that is
+/// not known.
 pub fn assignment_wait_ms(wall_ms: Millis, assigned_at: Millis, interval_ms: i32) -> Millis {
     let passed_ms = wall_ms.saturating_sub(assigned_at);
     // A wall clock that was set back must not delay the group.

@@ -1,13 +1,13 @@
 //! Groups: membership, assignment, committed offsets.
 //!
 //! A [`shard::GroupShard`] holds every group of one partition of `__consumer_offsets`. Its input is a
-//! [`command::Command`] with a ticket and the time. Its output is a [`context::CoordinatorResult`] with the records to write and the
-//! responses for tickets. A response may come in a later step: a join waits for the other members. The state changes at
-//! once; if the records of a step cannot be appended, the shard is dropped and replayed from its log, as after a
-//! change of leaders.
+//! [`command::Command`] with a ticket and the time. Its output is a [`context::CoordinatorResult`] with the
+//! records to write and the responses for tickets. A response may come in a later step: a join waits for the
+//! other members. The state changes at once; if the records of a step cannot be appended, the shard is
+//! dropped and replayed from its log, as after a change of leaders.
 //!
-//! Read first: [`command`], [`shard`]. Then [`classic`] (the protocol in which clients assign), [`consumer`] (KIP-848)
-//! or [`share`] (KIP-932).
+//! Read first: [`command`], [`shard`]. Then [`classic`] (the protocol in which clients assign), [`consumer`]
+//! (KIP-848) or [`share`] (KIP-932).
 
 pub mod assignor;
 pub mod classic;

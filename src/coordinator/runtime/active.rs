@@ -1,7 +1,7 @@
 //! A loaded shard: its state, the waiting requests, and the steps that are not below the high watermark yet.
 //!
-//! Steps are appended one after another. While the disk delays one, the steps behind it are queued here: the log never
-//! contains a step without all steps before it, also when an append fails.
+//! Steps are appended one after another. While the disk delays one, the steps behind it are queued here: the
+//! log never contains a step without all steps before it, also when an append fails.
 
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
@@ -56,7 +56,8 @@ enum Waiting {
     Nothing,
     /// An append. Steps are queued until it is done.
     Append,
-    /// The high watermark. Steps are appended meanwhile, until the disk delays one: the task waits for that append next.
+    /// The high watermark. Steps are appended meanwhile, until the disk delays one: the task waits for that
+    /// append next.
     Commit { delayed: Option<Append> },
 }
 
@@ -105,7 +106,8 @@ impl<S: Shard> Active<S> {
         self.requests.insert(ticket, sender);
     }
 
-    /// Appends the records of a step and sends the responses that are ready. Returns what a new task has to wait for.
+    /// Appends the records of a step and sends the responses that are ready. Returns what a new task has to
+    /// wait for.
     pub fn finish_step(
         &mut self,
         result: CoordinatorResult<S>,
@@ -164,8 +166,8 @@ impl<S: Shard> Active<S> {
         Ok(None)
     }
 
-    /// Sends the responses of steps that are below the high watermark, in the order of the steps (rule G1). Their tasks are
-    /// then due. Returns the wait for the first step that is not.
+    /// Sends the responses of steps that are below the high watermark, in the order of the steps (rule G1).
+    /// Their tasks are then due. Returns the wait for the first step that is not.
     fn release(&mut self, target: &Target<'_>) -> Result<Option<Commit>, ShardLogError> {
         while let Some((end, _)) = self.appended.front() {
             match target.log.committed(*end, target.epoch) {

@@ -22,22 +22,24 @@ pub trait AnyCoordinator: Send + Sync {
     /// Its configuration.
     fn options(&self) -> &RuntimeOptions;
 
-    /// The partition of the internal topic for `key`: Kafka's partitioner, `abs(String.hashCode) mod partitions`.
+    /// The partition of the internal topic for `key`: Kafka's partitioner,
+    /// `abs(String.hashCode) mod partitions`.
     fn partition_of(&self, key: &str) -> i32;
 
-    /// Sets the partitions that this broker leads. Loads new ones and those with a new epoch, and drops those that are
-    /// missing in `led`. `partitions` is the number of partitions of the topic, 0 if it does not exist.
+    /// Sets the partitions that this broker leads. Loads new ones and those with a new epoch, and drops those
+    /// that are missing in `led`. `partitions` is the number of partitions of the topic, 0 if it does not
+    /// exist.
     fn lead(&self, partitions: i32, led: Vec<OwnedPartition>);
 
     /// Notifies every shard of a new image, if topics or brokers changed.
     fn image_changed(&self, image: &Arc<ClusterImage>);
 
-    /// Handles deadlines until `stop`: sleeps until the earliest one of all shards, and wakes when an earlier one is
-    /// set.
+    /// Handles deadlines until `stop`: sleeps until the earliest one of all shards, and wakes when an earlier
+    /// one is set.
     fn run_timers(self: Arc<Self>, stop: CancellationToken) -> BoxFuture<'static, ()>;
 
-    /// Called when the broker stops: refuses new requests and answers parked ones with NOT_COORDINATOR. Responses that
-    /// wait for the log are still sent.
+    /// Called when the broker stops: refuses new requests and answers parked ones with NOT_COORDINATOR.
+    /// Responses that wait for the log are still sent.
     fn stop(&self);
 
     /// Drops all shards.

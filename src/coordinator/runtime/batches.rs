@@ -17,8 +17,8 @@ const RECORD_OVERHEAD_BYTES: usize = 40;
 /// Upper estimate for the overhead of a batch.
 const BATCH_OVERHEAD_BYTES: usize = 128;
 
-/// The batches of one step: one, so that the step is atomic in the log; several only if one would not fit into a
-/// segment.
+/// The batches of one step: one, so that the step is atomic in the log; several only if one would not fit
+/// into a segment.
 ///
 /// Errors: [`ShardLogError::TooLarge`] if one record alone is larger than `max_bytes`.
 pub(super) fn encode<S: Shard>(
@@ -74,8 +74,8 @@ pub(super) struct Replayed {
     pub broken: u64,
 }
 
-/// Applies every record and marker of `chunk`, which contains whole batches, to `shard`. Returns the offset after the last batch,
-/// `None` if there is none. Broken batches are counted.
+/// Applies every record and marker of `chunk`, which contains whole batches, to `shard`. Returns the offset
+/// after the last batch, `None` if there is none. Broken batches are counted.
 pub(super) fn replay<S: Shard>(chunk: &Bytes, replayed: &mut Replayed, shard: &mut S) -> Option<i64> {
     let mut next = None;
     for item in batch::split(chunk) {

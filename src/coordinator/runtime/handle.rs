@@ -76,11 +76,11 @@ impl<S: Shard> Coordinator<S> {
         })
     }
 
-    /// Sends a request to the shard of `key`. The call runs the step, so steps run in call order; the future waits
-    /// until the response may be sent.
+    /// Sends a request to the shard of `key`. The call runs the step, so steps run in call order; the future
+    /// waits until the response may be sent.
     ///
-    /// Errors: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. UNKNOWN_SERVER_ERROR if the records are too large
-    /// for the log, as in Kafka.
+    /// Errors: NOT_COORDINATOR, COORDINATOR_LOAD_IN_PROGRESS, COORDINATOR_NOT_AVAILABLE. UNKNOWN_SERVER_ERROR
+    /// if the records are too large for the log, as in Kafka.
     pub fn ask<A: IntoCommand<S>>(
         &self,
         key: &str,
@@ -149,7 +149,8 @@ impl<S: Shard> Coordinator<S> {
         self.shards.load().keys().copied().collect()
     }
 
-    /// As [`Coordinator::inspect`], for one partition. Also returns the leader epoch of its shard; `None` if that is not loaded.
+    /// As [`Coordinator::inspect`], for one partition. Also returns the leader epoch of its shard; `None` if
+    /// that is not loaded.
     pub fn inspect_partition<T>(
         &self,
         index: i32,
@@ -168,7 +169,10 @@ async fn respond<S: Shard, A: IntoCommand<S>>(
     // A dropped sender means that the shard is gone.
     let reply = asked?.await.unwrap_or(Err(ErrorCode::NotCoordinator))?;
     A::from_response(reply).ok_or_else(|| {
-        error!(target: "ketcd::coordinator::runtime::coordinator", "a {name} shard returned the response to another request");
+        error!(
+            target: "ketcd::coordinator::runtime::coordinator",
+            "a {name} shard returned the response to another request"
+        );
         ErrorCode::UnknownServerError
     })
 }

@@ -1,4 +1,5 @@
-//! The log interface of the coordinator. `broker/` implements it for the partitions that it leads; tests use an in-memory log.
+//! The log interface of the coordinator. `broker/` implements it for the partitions that it leads; tests use
+//! an in-memory log.
 
 use std::sync::Arc;
 
@@ -23,8 +24,8 @@ pub trait CoordinatorLog: Send + Sync + 'static {
     /// Whether enough replicas are in sync for an append.
     fn accepts_records(&self) -> bool;
 
-    /// Appends one batch as leader of `epoch` and returns the offset after it. Appends take effect in the order of the
-    /// calls.
+    /// Appends one batch as leader of `epoch` and returns the offset after it. Appends take effect in the
+    /// order of the calls.
     fn append(&self, batch: Bytes, epoch: LeaderEpoch) -> MaybeFuture<Result<Offset, ShardLogError>>;
 
     /// Whole batches from `from` to `end`: about `max_bytes` of them, at least one if there is any.
@@ -35,8 +36,8 @@ pub trait CoordinatorLog: Send + Sync + 'static {
         max_bytes: usize,
     ) -> MaybeFuture<Result<Vec<Bytes>, ShardLogError>>;
 
-    /// Waits until everything below `end` is below the high watermark. Fails as soon as this broker no longer leads in
-    /// `epoch`, even if the high watermark has reached `end`: checked at append and at completion.
+    /// Waits until everything below `end` is below the high watermark. Fails as soon as this broker no longer
+    /// leads in `epoch`, even if the high watermark has reached `end`: checked at append and at completion.
     fn committed(&self, end: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), ShardLogError>>;
 }
 
@@ -66,8 +67,8 @@ pub enum ShardLogError {
 }
 
 impl ShardLogError {
-    /// The error for all requests that wait for the log (`CoordinatorOperationExceptionHelper`). All of these codes
-    /// make clients look up the coordinator and retry.
+    /// The error for all requests that wait for the log (`CoordinatorOperationExceptionHelper`). All of these
+    /// codes make clients look up the coordinator and retry.
     pub const fn code(&self) -> ErrorCode {
         match self {
             Self::NotEnoughReplicas => ErrorCode::CoordinatorNotAvailable,

@@ -27,7 +27,8 @@ const TICK_RETRY_MS: Millis = 100;
 /// Pause before the result of a task is tried again.
 const TASK_RETRY: Duration = Duration::from_millis(100);
 
-/// The shard of one partition in one leader epoch. A new epoch creates a new value; the old one becomes [`State::Gone`].
+/// The shard of one partition in one leader epoch. A new epoch creates a new value; the old one becomes
+/// [`State::Gone`].
 pub(super) struct OwnedShard<S: Shard> {
     pub index: i32,
     pub topic: TopicId,
@@ -92,8 +93,9 @@ impl<S: Shard> OwnedShard<S> {
 
     /// Passes a command to the shard. The receiver gets the response.
     ///
-    /// Errors: COORDINATOR_LOAD_IN_PROGRESS, NOT_COORDINATOR. COORDINATOR_NOT_AVAILABLE if the command needs records and too few replicas
-    /// are in sync: the log would refuse them, and the state would be dropped for all.
+    /// Errors: COORDINATOR_LOAD_IN_PROGRESS, NOT_COORDINATOR. COORDINATOR_NOT_AVAILABLE if the command needs
+    /// records and too few replicas are in sync: the log would refuse them, and the state would be dropped
+    /// for all.
     pub fn ask(self: &Arc<Self>, command: S::Command) -> Result<oneshot::Receiver<Reply<S>>, ErrorCode> {
         if S::needs_records(&command) && !self.log.accepts_records() {
             return Err(ShardLogError::NotEnoughReplicas.code());
@@ -109,8 +111,8 @@ impl<S: Shard> OwnedShard<S> {
         Ok(receiver)
     }
 
-    /// Handles a new image and expired deadlines. While too few replicas are in sync, they wait: the records of the step would be refused,
-    /// and the state dropped and loaded again, with the same deadlines.
+    /// Handles a new image and expired deadlines. While too few replicas are in sync, they wait: the records
+    /// of the step would be refused, and the state dropped and loaded again, with the same deadlines.
     pub fn tick(self: &Arc<Self>) {
         let state = self.state.lock();
         if matches!(&*state, State::Active(_)) && !self.log.accepts_records() {
@@ -264,7 +266,8 @@ impl<S: Shard> OwnedShard<S> {
         }
     }
 
-    /// Waits until a request has waited for the replicas for the commit timeout, and answers it with an error.
+    /// Waits until a request has waited for the replicas for the commit timeout, and answers it with an
+    /// error.
     async fn time_out_responses(&self, attempt: u64) {
         let timeout = self.shared.options.commit_timeout;
         let since = match &*self.state.lock() {
@@ -295,8 +298,8 @@ impl<S: Shard> OwnedShard<S> {
         self.after(state, done)
     }
 
-    /// Drops a state that is ahead of the log or inconsistent, answers all waiting requests with an error and loads
-    /// the shard again.
+    /// Drops a state that is ahead of the log or inconsistent, answers all waiting requests with an error and
+    /// loads the shard again.
     fn drop_state(self: &Arc<Self>, mut state: MutexGuard<'_, State<S>>, refused: &ShardLogError) {
         let State::Active(active) = std::mem::replace(&mut *state, State::Gone) else { return };
         let again = active.attempt + 1;
@@ -353,7 +356,10 @@ impl<S: Shard> OwnedShard<S> {
                 Ok(None) => {}
                 Err(refused) => {
                     let name = this.shared.options.name;
-                    error!(partition = this.index, epoch = %this.epoch, cause = %refused, "{name}s cannot be loaded");
+                    error!(
+                        partition = this.index, epoch = %this.epoch, cause = %refused,
+                        "{name}s cannot be loaded"
+                    );
                     this.load_later(attempt);
                 }
             }

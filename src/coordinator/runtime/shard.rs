@@ -10,9 +10,9 @@ use super::timers::Timers;
 
 /// The logic of a coordinator, and its state for one partition of the internal topic.
 ///
-/// It has no I/O, no clock and no randomness. A step changes the state immediately. Its records are appended to the partition, and its
-/// responses are sent when they are committed. A replay of all records on an empty shard must give the same state, except for waiting
-/// requests and deadlines.
+/// It has no I/O, no clock and no randomness. A step changes the state immediately. Its records are appended
+/// to the partition, and its responses are sent when they are committed. A replay of all records on an empty
+/// shard must give the same state, except for waiting requests and deadlines.
 pub trait Shard: Default + Send + 'static {
     /// A record of the internal topic.
     type Record: LogRecord;
@@ -22,8 +22,8 @@ pub trait Shard: Default + Send + 'static {
     type Response: Send + 'static;
     /// The purpose of a deadline.
     type Timer: Ord + Clone + Send + 'static;
-    /// Work outside of the shard that may start when the records of its step are committed, for example requests to other brokers.
-    /// Its result is a command. [`std::convert::Infallible`] if there is none.
+    /// Work outside of the shard that may start when the records of its step are committed, for example
+    /// requests to other brokers. Its result is a command. [`std::convert::Infallible`] if there is none.
     type Task: Send + 'static;
     /// The part of the configuration that the logic needs.
     type Settings: Send + Sync + 'static;
@@ -31,15 +31,15 @@ pub trait Shard: Default + Send + 'static {
     /// Whether the command may need new records. While too few replicas are in sync, it is refused.
     fn needs_records(command: &Self::Command) -> bool;
 
-    /// Applies one record of the log, oldest first. `transaction` is set if the record only counts once this producer's transaction is
-    /// committed.
+    /// Applies one record of the log, oldest first. `transaction` is set if the record only counts once this
+    /// producer's transaction is committed.
     fn replay(&mut self, record: Self::Record, transaction: Option<Producer>);
 
     /// Applies a marker of the log: the end of a transaction in this partition.
     fn replay_marker(&mut self, producer: ProducerId, marker: EndMarker);
 
-    /// Called once, after the replay and before any other step. Must not write records: too few replicas may be in sync. The first
-    /// [`Shard::image_changed`] follows.
+    /// Called once, after the replay and before any other step. Must not write records: too few replicas may
+    /// be in sync. The first [`Shard::image_changed`] follows.
     fn loaded(&mut self, context: &mut Context<'_, Self>);
 
     /// Handles a command. The response to `ticket` may be given in this step or in a later one.
@@ -103,8 +103,8 @@ pub enum TransactionPart {
 
 /// The output of a step.
 pub struct CoordinatorResult<S: Shard> {
-    /// To be appended in this order, atomically. A replay of these and all earlier records on an empty shard gives the
-    /// state after the step.
+    /// To be appended in this order, atomically. A replay of these and all earlier records on an empty shard
+    /// gives the state after the step.
     pub records: Vec<S::Record>,
     /// `None`: the records count immediately.
     pub transaction: Option<TransactionPart>,
@@ -160,8 +160,9 @@ pub trait IntoCommand<S: Shard>: 'static {
     fn from_response(response: S::Response) -> Option<Self::Response>;
 }
 
-/// Implements [`IntoCommand`] for the requests of a shard. The enums `Command` and `Response` must be in scope and have the same variant for a
-/// request. That of `Command` contains the request, or the field that is named.
+/// Implements [`IntoCommand`] for the requests of a shard. The enums `Command` and `Response` must be in
+/// scope and have the same variant for a request. That of `Command` contains the request, or the field that
+/// is named.
 macro_rules! ask {
     ($shard:ty: $($request:ty => $variant:ident $(. $field:tt)? -> $response:ty;)*) => {$(
         impl $crate::runtime::IntoCommand<$shard> for $request {

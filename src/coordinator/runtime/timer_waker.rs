@@ -11,8 +11,8 @@ pub(super) const NEVER: Millis = Millis::MAX;
 /// Wakes the timer task when a deadline is set that is earlier than the one it sleeps for.
 #[derive(Debug)]
 pub(super) struct TimerWaker {
-    /// Until when the task sleeps. [`NEVER`] while it searches the deadlines, so that any deadline set meanwhile wakes
-    /// it.
+    /// Until when the task sleeps. [`NEVER`] while it searches the deadlines, so that any deadline set
+    /// meanwhile wakes it.
     wakes_at: AtomicI64,
     earlier: Notify,
 }

@@ -4,7 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::Millis;
 
-/// Deadlines in milliseconds of [`super::Now::elapsed_ms`], one per key: setting it again moves it. Every operation costs O(log n).
+/// Deadlines in milliseconds of [`super::Now::elapsed_ms`], one per key: setting it again moves it. Every
+/// operation costs O(log n).
 #[derive(Debug)]
 pub struct Timers<K> {
     by_key: BTreeMap<K, Millis>,

@@ -79,7 +79,8 @@ impl DeadLetters {
         Ok(())
     }
 
-    /// Returns whether the dead letter fits. The first one of a batch always does: if it is too large, it loses its value, then its key.
+    /// Returns whether the dead letter fits. The first one of a batch always does: if it is too large, it
+    /// loses its value, then its key.
     fn add(
         &self,
         batch: &mut BatchBuilder,

@@ -95,7 +95,8 @@ impl Progress {
         })
     }
 
-    /// Advances these records to the state that `later` returns, unless they are past it. Returns whether any record changed.
+    /// Advances these records to the state that `later` returns, unless they are past it. Returns whether any
+    /// record changed.
     pub fn advance(&mut self, offsets: Range<i64>, later: impl Fn(Delivery) -> Delivery) -> bool {
         let mut has_changed = false;
         for (offsets, delivery) in self.states(offsets).collect::<Vec<_>>() {

@@ -1,7 +1,9 @@
-//! The records of `__share_group_state`, with the fields of Kafka's schemas (`kafka-share-coordinator`, 4.3.1).
+//! The records of `__share_group_state`, with the fields of Kafka's schemas (`kafka-share-coordinator`,
+//! 4.3.1).
 //!
-//! Apache Kafka writes updates between snapshots, and deletes the start of the log itself. ketcd reads both, but writes only snapshots:
-//! they are small, because neighbours with the same state are one batch, and compaction deletes the earlier ones.
+//! Apache Kafka writes updates between snapshots, and deletes the start of the log itself. ketcd reads both,
+//! but writes only snapshots: they are small, because neighbours with the same state are one batch, and
+//! compaction deletes the earlier ones.
 
 use bytes::Bytes;
 use ketcd_base::types::Millis;

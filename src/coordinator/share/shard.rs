@@ -54,7 +54,8 @@ ask! {
 #[derive(Debug, Default, PartialEq, Eq)]
 pub struct ShareShard {
     states: BTreeMap<ShareKey, State>,
-    /// States that depend on updates of Apache Kafka. Compaction would keep only the last of them, so a snapshot is written immediately.
+    /// States that depend on updates of Apache Kafka. Compaction would keep only the last of them, so a
+    /// snapshot is written immediately.
     updated: BTreeSet<ShareKey>,
 }
 
@@ -156,8 +157,8 @@ impl ShareShard {
         self.states.iter().map(|(key, state)| (key, state.progress.start()))
     }
 
-    /// The states that have dead letters, or a start offset that the present leader of their partition has not compared with its log. A log
-    /// loses nothing in its first epoch.
+    /// The states that have dead letters, or a start offset that the present leader of their partition has
+    /// not compared with its log. A log loses nothing in its first epoch.
     pub fn to_load(&self, image: &ClusterImage) -> impl Iterator<Item = &ShareKey> {
         self.states.iter().filter_map(|(key, State { leader_epoch, progress, .. })| {
             let epoch = image.partition(key.topic, key.index)?.leader_epoch.get();
@@ -198,7 +199,8 @@ impl ShareShard {
         asked: &ReadState,
     ) -> Result<LoadedState, ErrorCode> {
         let state = self.states.get_mut(key).ok_or(ErrorCode::InvalidRequest)?;
-        // A leader that has checked the stored epoch may have a lower one: epochs can go back with a restore of etcd.
+        // A leader that has checked the stored epoch may have a lower one: epochs can go back with a restore
+        // of etcd.
         let is_fenced = match asked.checked_epoch {
             NOT_CHECKED => asked.leader_epoch < state.leader_epoch,
             checked => checked != state.leader_epoch,
@@ -230,7 +232,8 @@ impl ShareShard {
         if asked.leader_epoch < state.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
         }
-        // A group that was deleted and created again may use a state epoch twice. But then this leader has not loaded the state.
+        // A group that was deleted and created again may use a state epoch twice. But then this leader has
+        // not loaded the state.
         if (state.state_epoch, state.leader_epoch) != (asked.state_epoch, asked.leader_epoch) {
             return Err(ErrorCode::FencedStateEpoch);
         }

@@ -1,8 +1,10 @@
-//! The transaction coordinator: the state of transactional ids (KIP-98), with an epoch for each transaction (KIP-890).
+//! The transaction coordinator: the state of transactional ids (KIP-98), with an epoch for each transaction
+//! (KIP-890).
 //!
-//! A transaction ends in two steps. The first writes the decision (`PrepareCommit`, `PrepareAbort`): from then on it is final. The second
-//! writes a marker to every partition of the transaction; when all have theirs, the transaction is complete. After a failover, the new
-//! leader of the partition of `__transaction_state` sends the markers again.
+//! A transaction ends in two steps. The first writes the decision (`PrepareCommit`, `PrepareAbort`): from
+//! then on it is final. The second writes a marker to every partition of the transaction; when all have
+//! theirs, the transaction is complete. After a failover, the new leader of the partition of
+//! `__transaction_state` sends the markers again.
 //!
 //! Read first: [`command`], then [`state`] (one transactional id), then [`shard`].
 

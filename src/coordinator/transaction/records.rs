@@ -1,4 +1,5 @@
-//! The records of `__transaction_state`, with the fields of Kafka's schemas (`kafka-transaction-coordinator`, 4.3.1).
+//! The records of `__transaction_state`, with the fields of Kafka's schemas (`kafka-transaction-coordinator`,
+//! 4.3.1).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -102,8 +103,8 @@ impl TransactionValue {
 
     /// What the producer had before its present epoch, if it had one.
     fn previous(&self) -> Option<Producer> {
-        // In `Empty`, Apache Kafka writes no list of partitions, and still the version of the transaction before: another instance may have
-        // started since.
+        // In `Empty`, Apache Kafka writes no list of partitions, and still the version of the transaction
+        // before: another instance may have started since.
         let is_known = self.client_version >= BUMPS_EPOCH && self.partitions.is_some();
         let (id, epoch) = match self.producer.epoch.get() {
             0 => (ProducerId(self.previous_id), EPOCH_MAX.get() - 1),

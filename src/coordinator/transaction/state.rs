@@ -1,4 +1,5 @@
-//! One transactional id: its producer, its transaction, and the changes of both (Kafka's `TransactionMetadata`).
+//! One transactional id: its producer, its transaction, and the changes of both (Kafka's
+//! `TransactionMetadata`).
 //!
 //! Each change returns an error and changes nothing if the state does not allow it (rule T3).
 
@@ -39,8 +40,9 @@ enumeration! {
 pub struct Transaction {
     /// The producer; while a transaction ends, its epoch is that of the markers.
     pub producer: Producer,
-    /// What the same producer instance had before. It repeats a request with that if the response was lost (KIP-360, KIP-890). `None` if
-    /// another instance has started, or if the last transaction ended without a new epoch.
+    /// What the same producer instance had before. It repeats a request with that if the response was lost
+    /// (KIP-360, KIP-890). `None` if another instance has started, or if the last transaction ended without a
+    /// new epoch.
     pub previous: Option<Producer>,
     /// Its id after this transaction.
     pub next_id: Option<ProducerId>,
@@ -105,8 +107,9 @@ impl Transaction {
         matches!(self.state, State::PrepareCommit | State::PrepareAbort)
     }
 
-    /// A producer instance starts without an ongoing transaction: it gets the next epoch, which fences earlier instances. An instance that
-    /// continues after an error sends what it had (KIP-360). If it sends that again, it gets the result of the first request.
+    /// A producer instance starts without an ongoing transaction: it gets the next epoch, which fences
+    /// earlier instances. An instance that continues after an error sends what it had (KIP-360). If it sends
+    /// that again, it gets the result of the first request.
     ///
     /// Errors: PRODUCER_FENCED if a newer instance has started since.
     pub fn start(
@@ -198,7 +201,8 @@ impl Transaction {
         if self.is_ending() {
             return Err(TxnError::Incomplete);
         }
-        // The highest epoch only fences. A producer that was fenced with it gets a new id by an empty transaction.
+        // The highest epoch only fences. A producer that was fenced with it gets a new id by an empty
+        // transaction.
         if is_repeated && self.producer.epoch < EPOCH_MAX {
             return Ok(false);
         }
@@ -216,8 +220,9 @@ impl Transaction {
         Ok(true)
     }
 
-    /// Aborts the ongoing transaction with a new epoch, so that requests of its producer are refused. If no other instance has started, the
-    /// producer continues: it gets the new epoch when it aborts the transaction itself, or by InitProducerId.
+    /// Aborts the ongoing transaction with a new epoch, so that requests of its producer are refused. If no
+    /// other instance has started, the producer continues: it gets the new epoch when it aborts the
+    /// transaction itself, or by InitProducerId.
     pub fn fence(&mut self, now: Millis) {
         self.decide(false, Some(self.producer), now);
     }

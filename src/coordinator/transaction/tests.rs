@@ -1,4 +1,5 @@
-//! Tests of the coordinator's logic, without a log. After every step, a replay of the records must give the same state.
+//! Tests of the coordinator's logic, without a log. After every step, a replay of the records must give the
+//! same state.
 
 use std::sync::{Arc, LazyLock};
 
@@ -308,7 +309,8 @@ fn producer_that_lost_an_answer_continues_from_every_state() {
     };
     // InitProducerId; EndTxn that aborts and commits, with a new epoch for each transaction and without.
     let requests = [None, Some((false, true)), Some((true, true)), Some((false, false)), Some((true, false))];
-    // Each state has epoch 1. The answers are to epoch 0, for a producer that does not know that, and to epoch 1.
+    // Each state has epoch 1. The answers are to epoch 0, for a producer that does not know that, and to
+    // epoch 1.
     let states = [
         (continued, [Ok(1), FENCED, FENCED, FENCED, FENCED], [Ok(2), Ok(2), INVALID, INVALID, INVALID]),
         (committed, [Ok(1), INVALID, Ok(1), FENCED, FENCED], [Ok(2), Ok(2), INVALID, INVALID, Ok(1)]),
@@ -464,7 +466,8 @@ fn unused_ids_expire_and_ongoing_transactions_do_not() {
 
 #[test]
 fn records_of_kafkas_first_version_are_read() {
-    // Version 0: producer 7, epoch 2, timeout 1000, Ongoing, topic "t" with partition 3, updated at 5, started at 4.
+    // Version 0: producer 7, epoch 2, timeout 1000, Ongoing, topic "t" with partition 3, updated at 5,
+    // started at 4.
     let mut value = vec![0, 0];
     value.extend(7_i64.to_be_bytes());
     value.extend(2_i16.to_be_bytes());
@@ -484,7 +487,8 @@ fn records_of_kafkas_first_version_are_read() {
 /// Apache Kafka keeps the version of the last transaction when another instance starts.
 #[test]
 fn fenced_producer_stays_fenced_when_the_state_comes_from_apache_kafka() {
-    // Version 1: producer 7, epoch 2, timeout 1000, Empty, no partitions, updated at 5, no start; previous id 7, client version 2.
+    // Version 1: producer 7, epoch 2, timeout 1000, Empty, no partitions, updated at 5, no start; previous id
+    // 7, client version 2.
     let mut value = vec![0, 1];
     value.extend(7_i64.to_be_bytes());
     value.extend(2_i16.to_be_bytes());

@@ -1,4 +1,5 @@
-//! Auth: one user with a password, if the store has one. Only Authenticate is served: there is nothing to administer.
+//! Auth: one user with a password, if the store has one. Only Authenticate is served: there is nothing to
+//! administer.
 
 use std::convert::Infallible;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
-//! Maintenance: status, alarms (never raised) and defragmentation. Calls that need peers or a snapshot format are not
-//! implemented.
+//! Maintenance: status, alarms (never raised) and defragmentation. Calls that need peers or a snapshot format
+//! are not implemented.
 
 use etcd_client::proto::{
     PbAlarmRequest, PbAlarmResponse, PbDefragmentRequest, PbDefragmentResponse, PbDowngradeRequest,
@@ -20,8 +20,8 @@ impl PbMaintenanceService for Service {
         Ok(Response::new(PbAlarmResponse { header: self.current_header(), alarms: Vec::new() }))
     }
 
-    /// Returns the size of the file after the last commit, and of the keys and values in it. Without a file only the
-    /// latter.
+    /// Returns the size of the file after the last commit, and of the keys and values in it. Without a file
+    /// only the latter.
     async fn status(&self, _: Request<PbStatusRequest>) -> RpcResult<PbStatusResponse> {
         let (store, visible) = self.state.read();
         let in_use = i64::try_from(store.map.stored_bytes()).unwrap_or(i64::MAX);

@@ -1,8 +1,8 @@
 //! Watch: one task per stream, with any number of watches on it.
 //!
-//! The task follows the visible revision and sends each watch its new events. The flow control of the stream bounds
-//! the queue: a client that does not read falls behind in the log, and its watch ends with a compaction error if it
-//! falls too far behind.
+//! The task follows the visible revision and sends each watch its new events. The flow control of the stream
+//! bounds the queue: a client that does not read falls behind in the log, and its watch ends with a
+//! compaction error if it falls too far behind.
 
 use std::collections::BTreeMap;
 
@@ -21,7 +21,8 @@ use super::{ResponseStream, RpcResult, Service};
 const QUEUE: usize = 16;
 /// Larger messages are split for a watch that allows it (etcd's request limit).
 const FRAGMENT_BYTES: usize = 3 << 19;
-/// The id in the response to a watch that was not created, and in progress notifications for the whole stream.
+/// The id in the response to a watch that was not created, and in progress notifications for the whole
+/// stream.
 const NO_WATCH: i64 = -1;
 
 const DUPLICATE_ID: &str = "etcdserver: mvcc: duplicate watch ID provided on the WatchStream";
@@ -197,7 +198,8 @@ impl WatchStream {
         }
     }
 
-    /// Sends progress notifications to the watches that requested them and got no message since the last time.
+    /// Sends progress notifications to the watches that requested them and got no message since the last
+    /// time.
     async fn send_progress(&mut self) -> Result<(), Gone> {
         for watch_id in self.watchers.keys().copied().collect::<Vec<_>>() {
             let visible = self.send_events(watch_id).await?;

@@ -9,8 +9,9 @@ pub use ketcd_security::authorizer::{CLUSTER, Operation, ResourceType};
 
 use super::endpoint::RequestContext;
 
-/// The permissions of the client of one request. Every handler asks them, and refuses what the client may not do: a part of
-/// the request that is refused has an error like any other. Without an authorizer, every client may do everything.
+/// The permissions of the client of one request. Every handler asks them, and refuses what the client may not
+/// do: a part of the request that is refused has an error like any other. Without an authorizer, every client
+/// may do everything.
 #[derive(Clone)]
 pub struct Access(Option<Arc<Restricted>>);
 

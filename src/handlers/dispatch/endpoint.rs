@@ -54,8 +54,8 @@ impl RequestContext {
         }
     }
 
-    /// Whether a line about a refused request of this client may be logged now, with the number of suppressed ones. The client cannot
-    /// choose what identifies it here (rule X13).
+    /// Whether a line about a refused request of this client may be logged now, with the number of suppressed
+    /// ones. The client cannot choose what identifies it here (rule X13).
     pub fn may_log(&self) -> Option<u32> {
         let client = (self.connection.login.principal(), self.connection.peer.ip());
         self.broker.auth.denials.admit(client, self.broker.cx.clock.elapsed())
@@ -67,11 +67,13 @@ impl RequestContext {
         let Some(kept_back) = self.may_log() else { return };
         let who = self.who();
         let name = shortened(name, LOGGED_CHARS_MAX);
-        info!(who, api, %operation, resource = %kind, name = name.as_ref(), kept_back, "a request was denied");
+        info!(
+            who, api, %operation, resource = %kind, name = name.as_ref(), kept_back, "a request was denied"
+        );
     }
 
-    /// Whether the connection ends after a response that names leaders, because the client should ask a broker with newer metadata (rule
-    /// L16).
+    /// Whether the connection ends after a response that names leaders, because the client should ask a
+    /// broker with newer metadata (rule L16).
     pub fn close_if_outdated(&self, has_errors: bool) -> Option<CloseReason> {
         let is_isolated = self.broker.cx.outdated()? == Outdated::Isolated;
         // Commands go on to ask this broker for its problems.
@@ -89,13 +91,14 @@ impl RequestContext {
 /// Versions of an API.
 pub type Versions = RangeInclusive<i16>;
 
-/// A request that this broker handles. The first line of its file has the API's key and versions; the registry has one line for it.
+/// A request that this broker handles. The first line of its file has the API's key and versions; the
+/// registry has one line for it.
 pub trait Api: Request<Response: ResponseFields + Send + 'static> + 'static {
     /// The versions that this broker implements, not what the codec can parse.
     const VERSIONS: Versions;
 
-    /// Handles the request as far as `access` allows it. Runs in the order of the connection and must not block; the returned future need
-    /// not run in order.
+    /// Handles the request as far as `access` allows it. Runs in the order of the connection and must not
+    /// block; the returned future need not run in order.
     fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response>;
 
     /// Why the connection is closed after this response.
@@ -119,16 +122,19 @@ impl<R: AsyncApi> Api for R {
     }
 }
 
-/// An API whose handler makes the frame of the response itself: its records must not be copied, or it may close the connection.
+/// An API whose handler makes the frame of the response itself: its records must not be copied, or it may
+/// close the connection.
 pub trait RawApi: 'static {
     const KEY: i16;
     const VERSIONS: Versions;
-    /// The lowest advertised version. It is below `VERSIONS` only where old clients infer features from it (KAFKA-18659).
+    /// The lowest advertised version. It is below `VERSIONS` only where old clients infer features from it
+    /// (KAFKA-18659).
     const ADVERTISED_MIN: i16 = *Self::VERSIONS.start();
     /// Which other requests may run at the same time.
     const CONCURRENCY: Concurrency = Concurrency::Exclusive;
 
-    /// Handles the body of a request, which the guard has accepted. Runs in the order of the connection; must not block.
+    /// Handles the body of a request, which the guard has accepted. Runs in the order of the connection; must
+    /// not block.
     fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason>;
 }
 
@@ -188,8 +194,8 @@ impl<R: Api> RawApi for R {
     }
 }
 
-/// Calls a handler with the client's permissions, and counts its time for the client's quota. `finish` gets its result, and how long the
-/// client must pause.
+/// Calls a handler with the client's permissions, and counts its time for the client's quota. `finish` gets
+/// its result, and how long the client must pause.
 pub fn handled<T: Send + 'static>(
     context: RequestContext,
     key: i16,
@@ -209,7 +215,8 @@ pub fn handled<T: Send + 'static>(
     }
 }
 
-/// Writes `pause` into a response, unless its handler wants a longer one. Returns how long the client must pause.
+/// Writes `pause` into a response, unless its handler wants a longer one. Returns how long the client must
+/// pause.
 fn throttled(response: &mut impl ResponseFields, pause: Duration) -> Duration {
     let Some(millis) = response.throttle_time_ms() else { return pause };
     *millis = quotas::millis(pause).max(*millis);
@@ -225,7 +232,8 @@ pub fn count_errors(key: i16, response: &impl ResponseFields) {
     });
 }
 
-/// Counts the error codes of a response and encodes it. If that fails, which is a bug in ketcd, the client must not wait for the response.
+/// Counts the error codes of a response and encodes it. If that fails, which is a bug in ketcd, the client
+/// must not wait for the response.
 pub fn encode<R: Request<Response: ResponseFields>>(
     context: &RequestContext,
     response: &R::Response,

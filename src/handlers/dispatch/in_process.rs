@@ -1,4 +1,5 @@
-//! A broker's connection to its own handlers. Requests are checked and logged like a client's, but need no listener.
+//! A broker's connection to its own handlers. Requests are checked and logged like a client's, but need no
+//! listener.
 
 use std::io;
 use std::net::{IpAddr, Ipv4Addr, SocketAddr};
@@ -18,7 +19,8 @@ use tokio_util::io::StreamReader;
 use super::refused_batches::RefusedBatches;
 use crate::{BrokerService, Connection, Service as _};
 
-/// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it waits for the response.
+/// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it
+/// waits for the response.
 pub async fn connect(
     broker: &Arc<Broker>,
     client_id: &str,

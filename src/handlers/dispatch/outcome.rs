@@ -1,11 +1,13 @@
-//! What handlers of many items have in common: each item has its own outcome, which is written into its result.
+//! What handlers of many items have in common: each item has its own outcome, which is written into its
+//! result.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
 use ketcd_broker::errors::ApiError;
 
-/// Writes the error of an item, if there is one, into its result. The results of the codec crate have no common trait.
+/// Writes the error of an item, if there is one, into its result. The results of the codec crate have no
+/// common trait.
 macro_rules! with_outcome {
     ($result:expr, $outcome:expr) => {
         match $outcome {

@@ -58,7 +58,8 @@ impl RequestContext {
         })
     }
 
-    /// Runs `work`, and counts the time that it uses threads: its waits do not count. Also returns how long the client must pause.
+    /// Runs `work`, and counts the time that it uses threads: its waits do not count. Also returns how long
+    /// the client must pause.
     pub async fn with_thread_time<T>(&self, work: impl Future<Output = T>) -> (T, Duration) {
         let Some(limit) = self.limit(Quota::RequestPercentage) else { return (work.await, Duration::ZERO) };
         let (output, time) = thread_time_of(work, &self.broker.cx.clock).await;

@@ -1,12 +1,15 @@
 //! Remembers the refused batches of a connection's idempotent producers.
 //!
-//! A client sends several batches of a partition before it gets a response. The first may be refused, for example because the leader is not
-//! elected yet, and the second may reach the log a moment later. In Kafka, that can do harm in two ways:
+//! A client sends several batches of a partition before it gets a response. The first may be refused, for
+//! example because the leader is not elected yet, and the second may reach the log a moment later. In Kafka,
+//! that can do harm in two ways:
 //!
-//! - A log without state of the producer takes the second batch for the producer's first. Every retry of the refused batch then fails, or is
-//!   appended after the second (KAFKA-14359). So the connection remembers the sequence at which the producer must start.
-//! - The log refuses the second batch with OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then takes a new epoch for all its partitions, and repeats
-//!   their unacknowledged batches, which no log recognises any more (librdkafka issue 4953). So the second batch gets a retriable error too.
+//! - A log without state of the producer takes the second batch for the producer's first. Every retry of the
+//!   refused batch then fails, or is appended after the second (KAFKA-14359). So the connection remembers the
+//!   sequence at which the producer must start.
+//! - The log refuses the second batch with OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then takes a new epoch
+//!   for all its partitions, and repeats their unacknowledged batches, which no log recognises any more
+//!   (librdkafka issue 4953). So the second batch gets a retriable error too.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
@@ -18,7 +21,8 @@ use ketcd_protocol::records::batch::BatchHeader;
 use parking_lot::Mutex;
 use uuid::Uuid;
 
-/// Maximum number of batches that are remembered for one connection: usually, they belong to partitions of one producer.
+/// Maximum number of batches that are remembered for one connection: usually, they belong to partitions of
+/// one producer.
 const BATCHES_MAX: usize = 4_096;
 /// An idempotent producer has at most five batches of a partition in flight.
 const LATER_BATCHES_MAX: u8 = 4;
@@ -62,8 +66,9 @@ struct Refusals {
     epoch: i16,
     first_sequence: i32,
     last_sequence: i32,
-    /// How many more batches may have been in flight behind one with a retriable error. A client that sends more, or repeats them, has given
-    /// that one up, and needs OUT_OF_ORDER_SEQUENCE_NUMBER to begin a new epoch.
+    /// How many more batches may have been in flight behind one with a retriable error. A client that sends
+    /// more, or repeats them, has given that one up, and needs OUT_OF_ORDER_SEQUENCE_NUMBER to begin a new
+    /// epoch.
     later_batches: u8,
     /// The sequence of the first of those that has arrived.
     first_later_sequence: Option<i32>,
@@ -135,7 +140,8 @@ impl RefusedBatches {
         refusals.begin_before(batch).then_some(refusals.first_sequence)
     }
 
-    /// Counts a batch that is out of order. Returns whether it may have been in flight behind one that the client will send again.
+    /// Counts a batch that is out of order. Returns whether it may have been in flight behind one that the
+    /// client will send again.
     pub fn count_later_batch(&self, to: Destination<'_>, batch: &SequencedBatch) -> bool {
         let mut batches = self.batches.lock();
         batches.get_mut(&self.key(to, batch)).is_some_and(|refusals| refusals.count_later_batch(batch))

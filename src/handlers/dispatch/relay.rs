@@ -19,7 +19,8 @@ pub fn destination(context: &RequestContext, api_key: i16) -> Option<BrokerId> {
     (to != context.broker.id() && may_forward(context, api_key)).then_some(to)
 }
 
-/// The destination sees the principal of this broker, so the sender must gain no permission by that (rule X10).
+/// The destination sees the principal of this broker, so the sender must gain no permission by that
+/// (rule X10).
 fn may_forward(context: &RequestContext, api_key: i16) -> bool {
     let needed: &[Operation] = match ApiKey::try_from(api_key) {
         Ok(

@@ -34,8 +34,8 @@ pub struct Connection {
     pub login: Login,
 }
 
-/// A whole response frame: 4 bytes of length, header and body, in pieces that one vectored write sends. It has no pieces if the protocol
-/// forbids a response.
+/// A whole response frame: 4 bytes of length, header and body, in pieces that one vectored write sends. It
+/// has no pieces if the protocol forbids a response.
 ///
 /// A Fetch response references mapped segments; dropping the response releases them.
 #[derive(Debug, Clone, Default)]
@@ -65,9 +65,9 @@ impl From<Bytes> for Response {
     }
 }
 
-/// Which requests of a connection may run at the same time. Kafka starts a request after the response to the previous one, and clients rely
-/// on that order: what they create, delete or change exists for their next request. Only appends and fetches need not wait, which makes a
-/// single producer fast.
+/// Which requests of a connection may run at the same time. Kafka starts a request after the response to the
+/// previous one, and clients rely on that order: what they create, delete or change exists for their next
+/// request. Only appends and fetches need not wait, which makes a single producer fast.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Concurrency {
     /// Starts after the responses to all earlier requests. Later requests wait for its response.
@@ -78,8 +78,9 @@ pub enum Concurrency {
     Read,
 }
 
-/// Response to a request: immediately, or later (acks=all, a long-polling fetch, an admin change). Responses are sent in the order of the
-/// requests. On an error the connection cannot continue: the server logs the reason, and closes it after the pending responses.
+/// Response to a request: immediately, or later (acks=all, a long-polling fetch, an admin change). Responses
+/// are sent in the order of the requests. On an error the connection cannot continue: the server logs the
+/// reason, and closes it after the pending responses.
 pub type Reply = MaybeFuture<Result<Response, CloseReason>>;
 
 /// Why ketcd closes a connection.
@@ -128,10 +129,11 @@ pub enum CloseReason {
     BrokenLink,
 }
 
-/// Handles the requests that the server receives. Each call gets one frame, without its length prefix. Calls of a connection are made in
-/// the order of arrival, one at a time, on a data runtime: they must not block.
+/// Handles the requests that the server receives. Each call gets one frame, without its length prefix. Calls
+/// of a connection are made in the order of arrival, one at a time, on a data runtime: they must not block.
 pub trait Service: Send + Sync + 'static {
-    /// Returns which requests this one may run with. The server then waits for the others before it uses [`Service::call`].
+    /// Returns which requests this one may run with. The server then waits for the others before it uses
+    /// [`Service::call`].
     fn concurrency(&self, frame: &[u8]) -> Concurrency;
 
     /// Whether a new connection from `address` is within its quota.

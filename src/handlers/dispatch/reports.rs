@@ -1,4 +1,5 @@
-//! Which part of a broker gives each of the [reports](ketcd_client::reports) that DescribeConfigs returns about it.
+//! Which part of a broker gives each of the [reports](ketcd_client::reports) that DescribeConfigs returns
+//! about it.
 
 use std::sync::LazyLock;
 

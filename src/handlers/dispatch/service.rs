@@ -76,7 +76,8 @@ impl BrokerService {
         let malformed = |cause: &dyn Display| malformed(key, cause);
         let checked = guard::check(key, version, body).map_err(|cause| malformed(&cause))?;
 
-        // A decoded request may use as much memory as the largest frame, but only a small part of the memory limit (rule X3).
+        // A decoded request may use as much memory as the largest frame, but only a small part of the memory
+        // limit (rule X3).
         let config = self.broker.broker_config();
         let memory_bytes_max =
             config.socket_request_max_bytes.min(MemoryPool::DecodedRequest.of(config.memory_limit_bytes));

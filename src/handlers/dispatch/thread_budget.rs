@@ -1,9 +1,11 @@
-//! Limits the CPU time in which one request decompresses batches on its data thread, while the other connections of that thread wait.
+//! Limits the CPU time in which one request decompresses batches on its data thread, while the other
+//! connections of that thread wait.
 
 use std::time::Duration;
 
 const CPU_TIME_MAX: Duration = Duration::from_millis(3);
-/// Reading a thread's CPU time is a system call. Most requests have fewer batches than this, and never make it.
+/// Reading a thread's CPU time is a system call. Most requests have fewer batches than this, and never make
+/// it.
 const BATCHES_PER_READING: usize = 8;
 
 #[derive(Debug, Default)]

@@ -73,7 +73,8 @@ pub fn endpoint_of<'a>(endpoints: &'a [Endpoint], listener: &str) -> Option<&'a 
     endpoints.iter().find(|endpoint| endpoint.listener == listener)
 }
 
-/// Operations that Kafka defines for a topic, as a bit field over `AclOperation` codes. Without an authorizer all are allowed.
+/// Operations that Kafka defines for a topic, as a bit field over `AclOperation` codes. Without an authorizer
+/// all are allowed.
 pub const TOPIC_OPERATIONS: i32 = bits(&[3, 4, 5, 6, 7, 8, 10, 11]);
 /// Operations that Kafka defines for the cluster (`AclEntry.supportedOperations`).
 pub const CLUSTER_OPERATIONS: i32 = bits(&[5, 7, 8, 9, 10, 11, 12]);
@@ -100,7 +101,8 @@ pub fn unknown(name: &str) -> ErrorCode {
     }
 }
 
-/// Returns what a request names more than once. Kafka refuses these items, because a response has only one outcome for each.
+/// Returns what a request names more than once. Kafka refuses these items, because a response has only one
+/// outcome for each.
 pub fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     let mut seen = BTreeSet::new();
     let mut repeated = BTreeSet::new();
@@ -112,7 +114,8 @@ pub fn repeated<T: Ord>(all: impl IntoIterator<Item = T>) -> BTreeSet<T> {
     repeated
 }
 
-/// Keeps only the first item of each key. Otherwise a small request that repeats an item could get a response of any size.
+/// Keeps only the first item of each key. Otherwise a small request that repeats an item could get a response
+/// of any size.
 pub fn keep_first<T, K: Ord>(all: &mut Vec<T>, key: impl Fn(&T) -> K) {
     let mut seen = BTreeSet::new();
     all.retain(|one| seen.insert(key(one)));
@@ -127,7 +130,8 @@ pub const RESOURCE_GROUP: i8 = 32;
 
 /// Converts a configuration resource of a request, on which the client must be allowed to do `operation`.
 ///
-/// Errors: INVALID_TOPIC_EXCEPTION or INVALID_REQUEST for invalid names, and for resource types without a configuration.
+/// Errors: INVALID_TOPIC_EXCEPTION or INVALID_REQUEST for invalid names, and for resource types without a
+/// configuration.
 pub fn config_entity(
     access: &Access,
     operation: Operation,

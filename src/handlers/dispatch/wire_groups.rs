@@ -51,7 +51,8 @@ fn java_form(ip: Ipv6Addr) -> String {
     format!("/{}", parts.join(":"))
 }
 
-/// Generates the id of a member that has none: `<group.instance.id or client.id>-<uuid>` (`ClassicGroup.generateMemberId`).
+/// Generates the id of a member that has none: `<group.instance.id or client.id>-<uuid>`
+/// (`ClassicGroup.generateMemberId`).
 pub fn fresh_member(context: &RequestContext, instance: Option<&str>) -> Name {
     let stem = instance.or(context.client_id.as_deref()).unwrap_or_default();
     format!("{stem}-{}", random::uuid()).into()
@@ -66,17 +67,19 @@ pub fn operations(access: &Access, group: &str, asked: bool, error: ErrorCode) -
     }
 }
 
-/// Errors: UNSUPPORTED_VERSION in a cluster that an earlier version created, until the operator allows share groups.
+/// Errors: UNSUPPORTED_VERSION in a cluster that an earlier version created, until the operator allows share
+/// groups.
 pub fn check_share_groups(context: &RequestContext) -> Result<(), ApiError> {
     if context.broker.image().has_share_groups() {
         return Ok(());
     }
-    let why = "share groups are off: when all brokers run this version, finalize them with `ketcd cluster features share.version=2`";
+    let why = "share groups are off: when all brokers run this version, finalize them with `ketcd cluster \
+        features share.version=2`";
     Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
 }
 
-/// Sends a request to the coordinator of `group`. `refused` makes the response if the client is not `allowed`, if there is no coordinator,
-/// or if it cannot answer.
+/// Sends a request to the coordinator of `group`. `refused` makes the response if the client is not
+/// `allowed`, if there is no coordinator, or if it cannot answer.
 pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(
     context: &RequestContext,
     allowed: Result<(), ErrorCode>,
@@ -91,8 +94,8 @@ pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(
     poll_in_order(async move { asked.await.unwrap_or_else(refused) })
 }
 
-/// Polls `response` once now, so that the coordinator gets the requests of a connection in order. If it must wait, the response follows
-/// later.
+/// Polls `response` once now, so that the coordinator gets the requests of a connection in order. If it must
+/// wait, the response follows later.
 pub fn poll_in_order<R: Send + 'static>(
     response: impl Future<Output = R> + Send + 'static,
 ) -> MaybeFuture<R> {

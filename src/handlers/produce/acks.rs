@@ -1,4 +1,5 @@
-//! What the appends of a Produce request wait for. After this broker's lease has expired, other brokers may already lead (rule L12).
+//! What the appends of a Produce request wait for. After this broker's lease has expired, other brokers may
+//! already lead (rule L12).
 
 use std::time::Duration;
 
@@ -11,7 +12,8 @@ use ketcd_replication::{Acks, Partition};
 
 use super::{ACKS_ALL, ACKS_LEADER, ACKS_NONE};
 
-/// Clients without a timeout for acknowledgements send 0, but a replica still needs a moment to become leader, or to fetch.
+/// Clients without a timeout for acknowledgements send 0, but a replica still needs a moment to become
+/// leader, or to fetch.
 const TIMEOUT_MIN: Duration = Duration::from_secs(1);
 
 #[derive(Clone, Copy)]

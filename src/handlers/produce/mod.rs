@@ -3,7 +3,8 @@
 //! - v8 record errors and messages, v10 current leader hints (KIP-951), v13 topic ids.
 //! - Exactly one v2 batch per partition.
 //! - v12+ a transactional batch adds its partition to the transaction (KIP-890).
-//! - acks=0 gets no response. If such an append fails, the connection is closed, as in Kafka: the client cannot notice it otherwise.
+//! - acks=0 gets no response. If such an append fails, the connection is closed, as in Kafka: the client
+//!   cannot notice it otherwise.
 
 mod acks;
 mod response;
@@ -212,7 +213,8 @@ impl Appender<'_> {
             })?
         };
 
-        // As in `ReplicaManager.appendRecords`, only the admin client may write to the topics of coordinators.
+        // As in `ReplicaManager.appendRecords`, only the admin client may write to the topics of
+        // coordinators.
         if is_internal(topic.name.as_str()) && self.context.client_id.as_deref() != Some(ADMIN_CLIENT) {
             let message = format!("{} belongs to a coordinator: clients cannot write to it", topic.name);
             return Err(ApiError::new(ErrorCode::InvalidTopicException, message));
@@ -336,8 +338,8 @@ fn record_append_metrics(info: &AppendInfo, partition: &Partition) {
     partition.traffic().produced(records, info.size_bytes);
 }
 
-/// Waits for the outcomes of all partitions. It does so concurrently: a partition that is committed now may have another leader by the time a
-/// slower one is.
+/// Waits for the outcomes of all partitions. It does so concurrently: a partition that is committed now may
+/// have another leader by the time a slower one is.
 async fn wait_for_appends(topics: &mut [TopicAppend], refused_batches: &RefusedBatches) {
     // librdkafka sends one partition in each request.
     if let [TopicAppend { name, id, partitions }] = topics
@@ -358,7 +360,8 @@ impl PartitionAppend {
     fn note_if_ready(&mut self, to: Destination<'_>, refused_batches: &RefusedBatches) {
         let Some(batch) = &self.batch else { return };
         match &mut self.outcome {
-            // The connection may not have polled the failure of an earlier batch yet. It does so before it polls this.
+            // The connection may not have polled the failure of an earlier batch yet. It does so before it
+            // polls this.
             MaybeFuture::Ready(Err(response)) if response.error == ErrorCode::OutOfOrderSequenceNumber => {
                 self.outcome = MaybeFuture::Pending(Box::pin(ready(Err(std::mem::take(response)))));
             }
@@ -383,7 +386,8 @@ impl PartitionAppend {
     }
 }
 
-/// Remembers the outcome for the producer's next batches. Makes its error retriable if only an earlier batch is missing, which will come again.
+/// Remembers the outcome for the producer's next batches. Makes its error retriable if only an earlier batch
+/// is missing, which will come again.
 #[inline]
 fn note_outcome(
     outcome: &mut AppendOutcome,

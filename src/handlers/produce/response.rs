@@ -75,7 +75,10 @@ fn topic_response(topic: TopicAppend, leaders: &mut Vec<BrokerId>) -> TopicRespo
         Ok(info) => success_response(index, &info),
         Err(refusal) => {
             let code = refusal.error;
-            debug!(topic = %topic.name, partition = index, code = code.name(), cause = error_message(&refusal), "produce refused");
+            debug!(
+                topic = %topic.name, partition = index, code = code.name(), cause = error_message(&refusal),
+                "produce refused"
+            );
             metrics::request_error(PRODUCE_KEY, code.code());
 
             if refusal.current_leader.leader_id != NONE {
@@ -105,7 +108,8 @@ pub(super) fn error_response(error: &ApiError) -> Box<PartitionResponse> {
     })
 }
 
-/// As [`error_response`], with what the client should know: the leader that it should use (KIP-951), or the records that the log refused.
+/// As [`error_response`], with what the client should know: the leader that it should use (KIP-951), or the
+/// records that the log refused.
 pub(super) fn partition_error_response(error: PartitionError) -> Box<PartitionResponse> {
     let mut response = match errors::of_partition(&error) {
         // Programs search for Kafka's sentences.

@@ -1,7 +1,9 @@
-//! The changes since a broker last wrote its full copy of the metadata. With many topics, a full copy per change would cost too much.
+//! The changes since a broker last wrote its full copy of the metadata. With many topics, a full copy per
+//! change would cost too much.
 //!
-//! [`FILE_NAME`] is beside the copy. For each change it has a record with a [`checksum`], whose contents are one line of JSON. A record counts if
-//! it follows the state before it: the file may be older than the copy, and end with an incomplete record.
+//! [`FILE_NAME`] is beside the copy. For each change it has a record with a [`checksum`], whose contents are
+//! one line of JSON. A record counts if it follows the state before it: the file may be older than the copy,
+//! and end with an incomplete record.
 
 use std::io;
 use std::path::Path;
@@ -29,7 +31,8 @@ pub struct Change {
 }
 
 impl Change {
-    /// The change from one image to a later one. Both must have the same `intact`, which also affects replicas of unchanged partitions.
+    /// The change from one image to a later one. Both must have the same `intact`, which also affects
+    /// replicas of unchanged partitions.
     pub fn between(before: &ClusterImage, after: &ClusterImage, now: Millis) -> Self {
         let written = Backup::of_image(&different(after, before), now);
         let gone = Backup::of_image(&different(before, after), now);

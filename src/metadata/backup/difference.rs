@@ -1,7 +1,8 @@
 //! What differs between two states of a cluster's metadata, by their values. Pure.
 //!
 //! `ketcd meta restore` prints these differences, and brokers search them for changes that etcd has lost
-//! ([`crate::restore::history`]). Leaders and replicas are not among them: after a restore, the logs decide those.
+//! ([`crate::restore::history`]). Leaders and replicas are not among them: after a restore, the logs decide
+//! those.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Display;
@@ -22,7 +23,8 @@ pub type TopicDefaults = BTreeMap<String, String>;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Difference {
     pub key: Key,
-    /// The key whose change has caused it. That is the topic's own if a topic had its settings under another name, or was deleted.
+    /// The key whose change has caused it. That is the topic's own if a topic had its settings under another
+    /// name, or was deleted.
     pub cause: Key,
     /// For operators. It contains no secret.
     pub what: String,
@@ -61,7 +63,8 @@ enum SaferValues {
     On,
 }
 
-/// The settings that can make brokers lose records: the topic's key, the broker's key, and which values are safer.
+/// The settings that can make brokers lose records: the topic's key, the broker's key, and which values are
+/// safer.
 const DATA_LOSS_SETTINGS: [(&str, &str, SaferValues); 9] = [
     (tiers::ENABLE, tiers::ENABLE, SaferValues::On),
     ("retention.ms", "log.retention.ms", SaferValues::Larger),
@@ -97,7 +100,8 @@ impl SaferValues {
     }
 }
 
-/// The differences that `after` has from `before`, the harmful ones first. A value that cannot be read has none.
+/// The differences that `after` has from `before`, the harmful ones first. A value that cannot be read has
+/// none.
 pub fn between(before: &ClusterImage, after: &ClusterImage, defaults: &TopicDefaults) -> Vec<Difference> {
     let states = States { before, after, defaults };
     let topics: BTreeSet<_> = before.topics.keys().chain(after.topics.keys()).collect();
@@ -175,7 +179,8 @@ impl States<'_> {
         Some(Difference::new(Key::TopicById(id), format!("topic {name} {what}"), harm))
     }
 
-    /// Compares with the settings that the topic with this id had, also under another name or while it was deleted.
+    /// Compares with the settings that the topic with this id had, also under another name or while it was
+    /// deleted.
     fn of_topic_config(&self, name: &TopicName, id: TopicId) -> Vec<Difference> {
         let entity = ConfigEntity::Topic(name.clone());
         let was = self.before.topic_by_id(id).map(|was| ConfigEntity::Topic(was.name.clone()));

@@ -1,4 +1,5 @@
-//! The metadata that a broker has in memory, as a backup. Fields that only later versions define are missing, except those of partitions.
+//! The metadata that a broker has in memory, as a backup. Fields that only later versions define are missing,
+//! except those of partitions.
 
 use ketcd_base::types::{BrokerEpoch, Millis, checksum};
 use serde::de::DeserializeOwned;
@@ -20,7 +21,8 @@ impl Backup {
         Self { entries: entries(image, taken_ms).collect(), revisions: revisions(image).collect(), ..empty }
     }
 
-    /// Encodes [`Backup::of_image`] entry by entry, because all entries together would need as much memory as the image.
+    /// Encodes [`Backup::of_image`] entry by entry, because all entries together would need as much memory as
+    /// the image.
     pub fn encode_image(image: &ClusterImage, taken_ms: Millis) -> Vec<u8> {
         #[derive(Serialize)]
         struct File<'i, E, R> {
@@ -103,8 +105,8 @@ fn revisions(image: &ClusterImage) -> impl Iterator<Item = (String, i64)> {
     records.chain(topics).chain(others).map(|(key, revision)| (name_of(&key), revision))
 }
 
-/// A record that says which replicas may have lost data; `None` if there is nothing to mark. In etcd the revision of `brokers/intact` has that
-/// information, and a revision cannot be copied.
+/// A record that says which replicas may have lost data; `None` if there is nothing to mark. In etcd the
+/// revision of `brokers/intact` has that information, and a revision cannot be copied.
 pub(super) fn with_lost_marked(
     image: &ClusterImage,
     topic: &TopicImage,

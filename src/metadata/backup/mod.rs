@@ -1,7 +1,8 @@
 //! Backups of a cluster's metadata: its keys without those of running processes, in one file.
 //!
-//! `ketcd meta backup` writes one, and every broker keeps one in its first log directory ([`FILE_NAME`]), so that the metadata survives the
-//! loss of etcd: see also [`changes`]. Metadata that comes from another system takes the same form.
+//! `ketcd meta backup` writes one, and every broker keeps one in its first log directory ([`FILE_NAME`]), so
+//! that the metadata survives the loss of etcd: see also [`changes`]. Metadata that comes from another system
+//! takes the same form.
 //!
 //! Format: see [`checksum`]. The contents are one JSON object.
 
@@ -32,7 +33,8 @@ use super::keys::{
 pub const FILE_NAME: &str = "ketcd-metadata";
 const TITLE: &str = "ketcd-metadata 1";
 
-/// Leader epochs that are skipped after etcd went back to an older state: more than a partition has changes of leader between two backups.
+/// Leader epochs that are skipped after etcd went back to an older state: more than a partition has changes
+/// of leader between two backups.
 pub const EPOCHS_SKIPPED: i32 = 1_000;
 
 /// The metadata of a cluster at one revision of its etcd.
@@ -43,9 +45,11 @@ pub struct Backup {
     pub revision: i64,
     /// When it was made, milliseconds since the Unix epoch.
     pub taken_ms: Millis,
-    /// Values by key, without the cluster's prefix. Their text stays as it is: a cluster may have a million of them.
+    /// Values by key, without the cluster's prefix. Their text stays as it is: a cluster may have a million
+    /// of them.
     entries: BTreeMap<String, Box<RawValue>>,
-    /// The `mod_revision` of keys: it shows whether etcd has lost changes. Earlier versions wrote only those of partitions.
+    /// The `mod_revision` of keys: it shows whether etcd has lost changes. Earlier versions wrote only those
+    /// of partitions.
     #[serde(default)]
     revisions: BTreeMap<String, i64>,
 }
@@ -83,7 +87,8 @@ impl Backup {
 
     /// The keys as read from etcd. Registrations and candidacies are left out: they end with their processes.
     ///
-    /// Errors: [`MetadataError::Invalid`] if there is no cluster; [`MetadataError::Unreadable`] if a value is not JSON.
+    /// Errors: [`MetadataError::Invalid`] if there is no cluster; [`MetadataError::Unreadable`] if a value is
+    /// not JSON.
     pub(super) fn of_entries(
         keys: &Keys,
         entries: &[KeyEvent],
@@ -140,10 +145,12 @@ impl Backup {
         self.entries.extend([entry(key, record)]);
     }
 
-    /// Takes what must not be rolled back from `present`, the metadata that this backup replaces. It is complete up to `complete`.
+    /// Takes what must not be rolled back from `present`, the metadata that this backup replaces. It is
+    /// complete up to `complete`.
     pub(super) fn keep_from(&mut self, present: &ClusterImage, complete: Position) {
         let image = self.image();
-        // The revision of an etcd without the cluster may be higher too, but the keys that it lacks were not removed by brokers.
+        // The revision of an etcd without the cluster may be higher too, but the keys that it lacks were not
+        // removed by brokers.
         let is_newer = !present.cluster_id.is_empty() && complete > self.position();
 
         for id in image.topics.values().filter(|topic| topic.deleting).map(|topic| topic.id) {
@@ -164,7 +171,8 @@ impl Backup {
         }
     }
 
-    /// With earlier owners, for example, `--prune` would delete what was released since. `image` is that of this backup.
+    /// With earlier owners, for example, `--prune` would delete what was released since. `image` is that of
+    /// this backup.
     fn keep_keys_that_never_roll_back(&mut self, image: &ClusterImage, present: &ClusterImage) {
         // A bucket knows the generations of its tiers better than an etcd that may have gone back.
         let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
@@ -187,8 +195,8 @@ impl Backup {
         self.retain(|key| !matches!(key, Key::BrokerMeta(id) if has_left(*id)));
     }
 
-    /// No restore brings back records that have expired during an outage of the store. A leader that does not know of them would take the gap
-    /// for a lost manifest (rule R7). `image` is that of this backup.
+    /// No restore brings back records that have expired during an outage of the store. A leader that does not
+    /// know of them would take the gap for a lost manifest (rule R7). `image` is that of this backup.
     fn keep_expired_ends(&mut self, image: &ClusterImage, present: &ClusterImage) {
         if image.is_restored_from_bucket() {
             return;
@@ -209,7 +217,8 @@ impl Backup {
         }
     }
 
-    /// Prepares the backup for an etcd that has lost later changes: their leader epochs and producer ids are not used again.
+    /// Prepares the backup for an etcd that has lost later changes: their leader epochs and producer ids are
+    /// not used again.
     pub fn skip_lost(&mut self, now: Millis) {
         let image = self.image();
         let has_topic_epochs =
@@ -234,7 +243,8 @@ impl Backup {
         self.put(&Key::ProducerIds, ProducerIdsValue { next });
     }
 
-    /// Replaces broker epochs, which are revisions of another etcd: a replica has lost data since its epoch (0), or it has not (1).
+    /// Replaces broker epochs, which are revisions of another etcd: a replica has lost data since its epoch
+    /// (0), or it has not (1).
     pub(super) fn forget_revisions(&mut self) {
         fn forget(value: &mut Value) {
             match value {
@@ -307,7 +317,8 @@ impl Backup {
 
     /// The metadata as brokers see it, without running brokers.
     pub fn image(&self) -> ClusterImage {
-        // A key without a revision may be as new as the backup. A partition's revision is its epoch, which must not seem newer than it was.
+        // A key without a revision may be as new as the backup. A partition's revision is its epoch, which
+        // must not seem newer than it was.
         let unknown = |name: &str| if name.starts_with("partitions/") { 1 } else { self.revision.max(1) };
         let entries = self.entries.iter().map(|(name, value)| KeyEvent {
             key: format!("/{name}").into_bytes(),
@@ -318,8 +329,8 @@ impl Backup {
         apply::from_snapshot(&relative(), &entries, self.revision.max(1)).image
     }
 
-    /// As [`Backup::image`], with only the keys that are newer here than in `image`, and what belongs to them. Comparing costs less than
-    /// building the rest.
+    /// As [`Backup::image`], with only the keys that are newer here than in `image`, and what belongs to
+    /// them. Comparing costs less than building the rest.
     pub(super) fn image_above(mut self, image: &ClusterImage) -> ClusterImage {
         let keys = relative();
         let mut newer = BTreeSet::from([name_of(&Key::Cluster)]);

@@ -17,9 +17,11 @@ use crate::txn::builders;
 pub const KEPT: u64 = 1_000;
 /// Maximum number of entries that wait to be written. More are dropped and counted, e.g. in a long outage.
 pub(crate) const WAITING_MAX: usize = 1_024;
-/// Maximum number of entries in one Txn. This many of the longest ones fit, even if each character needs an escape sequence.
+/// Maximum number of entries in one Txn. This many of the longest ones fit, even if each character needs an
+/// escape sequence.
 const BATCH_MAX: usize = 50;
-/// Maximum lengths of an entry's texts, in characters. One entry that is too long for a Txn would lose the others too.
+/// Maximum lengths of an entry's texts, in characters. One entry that is too long for a Txn would lose the
+/// others too.
 const WHO_CHARS_MAX: usize = 400;
 const WHAT_CHARS_MAX: usize = 2_500;
 /// Time to wait for more entries before a write.
@@ -78,7 +80,8 @@ pub(crate) async fn write_entries(
     }
 }
 
-/// Appends entries after the last one in etcd. After a lost response they are written again: a duplicate is better than a missing one.
+/// Appends entries after the last one in etcd. After a lost response they are written again: a duplicate is
+/// better than a missing one.
 async fn append(context: &EtcdContext, entries: &[Record<AuditValue>]) -> Result<(), MetadataError> {
     context.session.check_reachable()?;
     let write = |first: u64| {

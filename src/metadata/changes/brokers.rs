@@ -13,10 +13,12 @@ use crate::session::Directories;
 use crate::txn::{Guard, GuardedTxn, TxnOutcome, builders};
 
 impl Metadata {
-    /// Sets the flags of this broker's registration: draining (it accepts no leaderships) and stopping (it leaves every ISR and joins
-    /// none, KIP-841). The broker epoch stays. Later registrations of this process have the same flags.
+    /// Sets the flags of this broker's registration: draining (it accepts no leaderships) and stopping (it
+    /// leaves every ISR and joins none, KIP-841). The broker epoch stays. Later registrations of this process
+    /// have the same flags.
     ///
-    /// Errors: [`MetadataError::NotFound`] while this broker is not registered; else as [`Metadata::create_topic`].
+    /// Errors: [`MetadataError::NotFound`] while this broker is not registered; else as
+    /// [`Metadata::create_topic`].
     pub async fn set_flags(&self, draining: bool, stopping: bool) -> Result<i64, MetadataError> {
         self.change_registration(|value| (value.draining, value.stopping) = (draining, stopping)).await
     }
@@ -31,7 +33,8 @@ impl Metadata {
         self.change_registration(|value| value.recovers_logs = false).await
     }
 
-    /// Writes to this broker's registration which of its log directories accept no records or no new replicas.
+    /// Writes to this broker's registration which of its log directories accept no records or no new
+    /// replicas.
     pub async fn set_directories(&self, directories: Directories) -> Result<i64, MetadataError> {
         self.change_registration(|value| {
             value.offline_directories = directories.offline;
@@ -40,13 +43,14 @@ impl Metadata {
         .await
     }
 
-    /// Replaces the endpoints for clients and other brokers in this broker's registration. Later registrations of this process have the
-    /// same endpoints.
+    /// Replaces the endpoints for clients and other brokers in this broker's registration. Later
+    /// registrations of this process have the same endpoints.
     pub async fn set_endpoints(&self, endpoints: Vec<Endpoint>) -> Result<i64, MetadataError> {
         self.change_registration(|value| value.endpoints = endpoints).await
     }
 
-    /// Sets both flags of [`Metadata::set_flags`], unless a registration differs from that in `image` (rule U6). Returns whether they are set.
+    /// Sets both flags of [`Metadata::set_flags`], unless a registration differs from that in `image`
+    /// (rule U6). Returns whether they are set.
     pub async fn stop_if_brokers_are_as_in(&self, image: Arc<ClusterImage>) -> Result<bool, MetadataError> {
         let stop = |value: &mut BrokerImage| (value.draining, value.stopping) = (true, true);
         let session = Arc::clone(&self.0.context.session);
@@ -82,8 +86,9 @@ impl Metadata {
         .await
     }
 
-    /// Ends the session of another broker whose process is dead, without waiting for its lease to expire. If the process is still alive,
-    /// it is fenced and registers again. `Ok(false)`: the registration with this broker epoch had already ended.
+    /// Ends the session of another broker whose process is dead, without waiting for its lease to expire. If
+    /// the process is still alive, it is fenced and registers again. `Ok(false)`: the registration with this
+    /// broker epoch had already ended.
     pub async fn end_session_of(&self, entry: ReplicaEntry) -> Result<bool, MetadataError> {
         let context = self.0.context.clone();
         let txn = builders::end_session(&context.keys, entry, &self.image());
@@ -123,7 +128,8 @@ impl Metadata {
 
     /// Removes the metadata of a broker that is not registered.
     ///
-    /// Errors: [`MetadataError::NotFound`]; [`MetadataError::Invalid`] while it is alive; and as [`Metadata::create_topic`].
+    /// Errors: [`MetadataError::NotFound`]; [`MetadataError::Invalid`] while it is alive; and as
+    /// [`Metadata::create_topic`].
     pub async fn forget_broker(&self, id: BrokerId) -> Result<i64, MetadataError> {
         self.change(Key::BrokerMeta(id), move |now: &CurrentState<BrokerMetaValue>| {
             let what = format!("broker {id}");

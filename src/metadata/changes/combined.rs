@@ -1,6 +1,8 @@
-//! Makes steps in the deletion of many topics with few reads and transactions: a request may delete thousands of them.
+//! Makes steps in the deletion of many topics with few reads and transactions: a request may delete thousands
+//! of them.
 //!
-//! A change that writes nothing, does not fit into the transaction of the others, or conflicts too often is made alone, as any other change.
+//! A change that writes nothing, does not fit into the transaction of the others, or conflicts too often is
+//! made alone, as any other change.
 
 use std::collections::BTreeMap;
 
@@ -18,7 +20,8 @@ use crate::txn::{Guard, GuardedTxn, OPERATIONS_MAX, Stored, TxnOutcome};
 const TOPICS_MAX: usize = OPERATIONS_MAX / 4;
 /// The most concurrent transactions. etcd syncs them together, and brokers apply them in few images.
 const CONCURRENT_MAX: usize = 16;
-/// How often changes are tried together. All brokers report the same deleted topics at the same time, so conflicts are usual.
+/// How often changes are tried together. All brokers report the same deleted topics at the same time, so
+/// conflicts are usual.
 const ATTEMPTS: usize = 5;
 
 /// Decides a topic's change from its step.
@@ -31,7 +34,8 @@ type Step = (TopicId, DeletionStep);
 type Sent = (GuardedTxn, Result<TxnOutcome, MetadataError>);
 
 impl EtcdContext {
-    /// As [`EtcdContext::change`] of the key of each topic, but several topics may get the same revision. No topic may be given twice.
+    /// As [`EtcdContext::change`] of the key of each topic, but several topics may get the same revision. No
+    /// topic may be given twice.
     pub(super) async fn change_topics(
         &self,
         steps: &[Step],

@@ -17,8 +17,8 @@ use crate::tiers;
 use crate::txn::{Guard, GuardedTxn};
 
 impl Metadata {
-    /// Replaces the dynamic configuration of `entity` with the result of `change` on the current one. After a conflict with another writer,
-    /// `change` is called again. A topic must exist; other entities need not.
+    /// Replaces the dynamic configuration of `entity` with the result of `change` on the current one. After a
+    /// conflict with another writer, `change` is called again. A topic must exist; other entities need not.
     ///
     /// Errors: that of `change`; else as [`Metadata::create_topic`].
     pub async fn alter_config<E: From<MetadataError> + Send + 'static>(
@@ -62,7 +62,8 @@ impl Metadata {
 
     /// Finalizes feature levels, all or none.
     ///
-    /// Errors: [`UpdateError::Invalid`] names the level that cannot be finalized; else as [`Metadata::create_topic`].
+    /// Errors: [`UpdateError::Invalid`] names the level that cannot be finalized; else as
+    /// [`Metadata::create_topic`].
     pub async fn update_features(&self, updates: Vec<Update>) -> Result<i64, UpdateError> {
         self.change(Key::Cluster, move |now: &CurrentState<ClusterValue>| {
             let missing = || MetadataError::NotFound { what: "the cluster".to_owned() };
@@ -82,7 +83,8 @@ impl Metadata {
             // The levels were checked against the brokers in the image: fail if there are new ones.
             let mut txn = GuardedTxn::new("update of features")
                 .when(Guard::NoneCreatedAfter(registrations, now.image.revision));
-            // Only a downgrade depends on the topics. An upgrade must not fail because clients keep creating some.
+            // Only a downgrade depends on the topics. An upgrade must not fail because clients keep creating
+            // some.
             if updates.iter().any(|update| update.direction != Direction::Upgrade) {
                 txn = txn.when(Guard::NoneCreatedAfter(topics, now.image.revision));
             }
@@ -113,7 +115,8 @@ fn of_topic(
     })
 }
 
-/// Replaces the value of `key`. A value that equals the default has no key, unless it has fields of later versions, or the key stays.
+/// Replaces the value of `key`. A value that equals the default has no key, unless it has fields of later
+/// versions, or the key stays.
 pub(super) fn replace<T, E>(
     key: &Key,
     now: &CurrentState<T>,

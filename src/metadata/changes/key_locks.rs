@@ -1,4 +1,5 @@
-//! Serializes this broker's changes of one key: if they were sent concurrently, all but one of them would conflict.
+//! Serializes this broker's changes of one key: if they were sent concurrently, all but one of them would
+//! conflict.
 
 use std::collections::HashMap;
 use std::sync::Arc;

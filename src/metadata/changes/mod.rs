@@ -1,10 +1,11 @@
 //! Changes of the cluster's metadata, one file per kind.
 //!
-//! Each change reads the value of one key, decides, and writes one transaction that requires this key as it was read
-//! ([`EtcdContext::change`]). The decisions are pure.
+//! Each change reads the value of one key, decides, and writes one transaction that requires this key as it
+//! was read ([`EtcdContext::change`]). The decisions are pure.
 //!
-//! Changes of the same key do not make each other fail. Those of one broker are serialized. One that loses against another broker is
-//! decided again without a limit: each such conflict means that another change has succeeded.
+//! Changes of the same key do not make each other fail. Those of one broker are serialized. One that loses
+//! against another broker is decided again without a limit: each such conflict means that another change has
+//! succeeded.
 
 pub(super) mod audit;
 pub(super) mod brokers;
@@ -31,10 +32,12 @@ use super::image::ClusterImage;
 use super::keys::{Key, Keys, Record};
 use super::txn::{Guard, GuardedTxn, Operation, Stored, TxnOutcome};
 
-/// How long a change waits until this broker's image contains it, unless a response of etcd may take longer. If the watch is on a
-/// member of etcd that has become silent, it needs about five seconds to notice that and to move to another member.
+/// How long a change waits until this broker's image contains it, unless a response of etcd may take longer.
+/// If the watch is on a member of etcd that has become silent, it needs about five seconds to notice that and
+/// to move to another member.
 const VISIBLE_TIMEOUT: Duration = Duration::from_secs(10);
-/// How often a change is tried while its key stays the same, but something else that it relies on changes or is missing.
+/// How often a change is tried while its key stays the same, but something else that it relies on changes or
+/// is missing.
 const ATTEMPTS: u32 = 30;
 /// How often, and at which interval, a key is read after a lost response.
 const READ_BACK: (u32, Duration) = (4, Duration::from_millis(150));
@@ -57,7 +60,8 @@ pub(super) enum Decision {
     Unchanged,
     /// After a lost response, the first operation's key shows whether it was applied.
     Write(GuardedTxn),
-    /// Other brokers may write the same value: after a lost response, the next attempt reads and decides again.
+    /// Other brokers may write the same value: after a lost response, the next attempt reads and decides
+    /// again.
     Reserve(GuardedTxn),
     /// Something is missing for a moment. If it stays missing, this is the error.
     Wait(MetadataError),
@@ -73,8 +77,9 @@ impl<T> CurrentState<T> {
 }
 
 impl EtcdContext {
-    /// Changes what `decide` wants to change, in one transaction that requires `key` as it was read. After a conflict it reads and decides
-    /// again. Returns the revision that contains the change, once this broker's image contains it too.
+    /// Changes what `decide` wants to change, in one transaction that requires `key` as it was read. After a
+    /// conflict it reads and decides again. Returns the revision that contains the change, once this broker's
+    /// image contains it too.
     pub async fn change<T, E>(
         &self,
         key: &Key,
@@ -129,7 +134,8 @@ impl EtcdContext {
                     TxnOutcome::Applied { revision } => return self.visible(revision).await,
                     TxnOutcome::Rejected { revision, .. } => {
                         self.visible(revision).await?;
-                        // The first retry has no pause: otherwise the broker that won would always be ahead with its next change.
+                        // The first retry has no pause: otherwise the broker that won would always be ahead
+                        // with its next change.
                         if attempt > 1 {
                             self.back_off(attempt).await;
                         }
@@ -150,7 +156,8 @@ impl EtcdContext {
         Ok(CurrentState { keys: self.keys.clone(), image: self.cell.image(), stored, record, is_retry })
     }
 
-    /// The result of the change `what`, whose first operation is `first`, and whose response was lost because of `why`.
+    /// The result of the change `what`, whose first operation is `first`, and whose response was lost because
+    /// of `why`.
     async fn after_lost_response(
         &self,
         first: Option<Operation>,
@@ -190,8 +197,8 @@ impl EtcdContext {
         Ok(revision)
     }
 
-    /// After a lost response: the revision at which etcd shows the effect of `first`, the first operation. An unchanged key proves
-    /// nothing: the transaction may still be applied (rule E9).
+    /// After a lost response: the revision at which etcd shows the effect of `first`, the first operation. An
+    /// unchanged key proves nothing: the transaction may still be applied (rule E9).
     async fn read_back(&self, first: Option<Operation>) -> Option<i64> {
         let (key, value) = match first? {
             Operation::Put { key, value, .. } => (key, Some(value)),

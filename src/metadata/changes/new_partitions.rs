@@ -1,10 +1,12 @@
-//! Decides which replicas of new partitions lead and are in sync, also if some of their brokers are offline. It does no I/O.
+//! Decides which replicas of new partitions lead and are in sync, also if some of their brokers are offline.
+//! It does no I/O.
 //!
-//! A new partition usually gets no record in etcd. The topic's value implies its state: the first replica leads, and each replica is in
-//! sync with the broker epoch that the value lists. An offline broker is not listed, so its epoch is 0 and it does not count as in sync.
+//! A new partition usually gets no record in etcd. The topic's value implies its state: the first replica
+//! leads, and each replica is in sync with the broker epoch that the value lists. An offline broker is not
+//! listed, so its epoch is 0 and it does not count as in sync.
 //!
-//! For example, broker 3 is offline. The replicas `[1, 2, 3]` need no record. The replicas `[3, 1, 2]` keep their order, and the same
-//! transaction writes a record in which broker 1 leads.
+//! For example, broker 3 is offline. The replicas `[1, 2, 3]` need no record. The replicas `[3, 1, 2]` keep
+//! their order, and the same transaction writes a record in which broker 1 leads.
 
 use std::collections::BTreeSet;
 
@@ -21,14 +23,16 @@ pub(super) struct NewPartitions<'a> {
     /// The index of the first partition.
     from: i32,
     assignment: &'a [Vec<BrokerId>],
-    /// The partitions adopt existing logs. Only the first replica of each is known to have the most complete one.
+    /// The partitions adopt existing logs. Only the first replica of each is known to have the most complete
+    /// one.
     logs_exist: bool,
     /// The assigned brokers that run. The transaction must compare their registrations.
     pub running: Vec<ReplicaEntry>,
 }
 
 impl<'a> NewPartitions<'a> {
-    /// Errors: [`MetadataError::BrokerNotLive`] if a broker is unknown, or if no replica of a partition can lead.
+    /// Errors: [`MetadataError::BrokerNotLive`] if a broker is unknown, or if no replica of a partition can
+    /// lead.
     pub fn of(
         image: &ClusterImage,
         from: i32,
@@ -40,7 +44,8 @@ impl<'a> NewPartitions<'a> {
             return Err(MetadataError::BrokerNotLive { id: *unknown });
         }
 
-        // A broker that shuts down would never hand over a new partition, but an adopted log has to lead wherever it is.
+        // A broker that shuts down would never hand over a new partition, but an adopted log has to lead
+        // wherever it is.
         let registered = assigned.iter().filter_map(|id| image.brokers.get(id));
         let running = registered.filter(|live| logs_exist || !live.stopping);
         let running = running.map(|live| ReplicaEntry { id: live.id, epoch: live.epoch }).collect();
@@ -75,9 +80,11 @@ impl<'a> NewPartitions<'a> {
         epochs
     }
 
-    /// Adds a record to `txn` for each partition whose first replica does not run. `value` is the topic's value that `txn` writes.
+    /// Adds a record to `txn` for each partition whose first replica does not run. `value` is the topic's
+    /// value that `txn` writes.
     ///
-    /// One transaction holds only about a hundred records (rule E11). Further partitions begin without a leader, and elect one at once.
+    /// One transaction holds only about a hundred records (rule E11). Further partitions begin without a
+    /// leader, and elect one at once.
     pub fn with_running_leaders(
         &self,
         txn: GuardedTxn,

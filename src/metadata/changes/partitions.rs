@@ -33,9 +33,9 @@ pub enum PartitionOutcome {
 }
 
 impl Metadata {
-    /// Writes records of partitions: elections, leadership transfers, ISR changes. Returns the outcomes in order;
-    /// about 115 partitions fit in one transaction, and several transactions run concurrently. Build each `value` from
-    /// [`ClusterImage::partition_record`](crate::image::ClusterImage::partition_record).
+    /// Writes records of partitions: elections, leadership transfers, ISR changes. Returns the outcomes in
+    /// order; about 115 partitions fit in one transaction, and several transactions run concurrently. Build
+    /// each `value` from [`ClusterImage::partition_record`](crate::image::ClusterImage::partition_record).
     pub async fn change_partitions(&self, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
         let context = self.0.context.clone();
         let count = changes.len();
@@ -43,8 +43,8 @@ impl Metadata {
         done.unwrap_or_else(|error| vec![PartitionOutcome::NotSent(error); count])
     }
 
-    /// Whether all these partitions still have the given epochs in etcd: the image may lag behind it. Call it before an irreversible action
-    /// that is based on the image. Writes nothing.
+    /// Whether all these partitions still have the given epochs in etcd: the image may lag behind it. Call it
+    /// before an irreversible action that is based on the image. Writes nothing.
     pub async fn partitions_unchanged(
         &self,
         topic: TopicId,
@@ -67,8 +67,8 @@ impl Metadata {
     }
 }
 
-/// A rejected transaction returns the keys that it compared, and is sent again without the changes whose guards did not hold. Waits for this
-/// broker's image unless nothing was written.
+/// A rejected transaction returns the keys that it compared, and is sent again without the changes whose
+/// guards did not hold. Waits for this broker's image unless nothing was written.
 async fn change_all(context: &EtcdContext, changes: Vec<PartitionChange>) -> Vec<PartitionOutcome> {
     let keys = &context.keys;
     let mut outcomes = vec![PartitionOutcome::Rejected; changes.len()];
@@ -93,7 +93,8 @@ async fn change_all(context: &EtcdContext, changes: Vec<PartitionChange>) -> Vec
                 let rejected = indexes.len();
                 let standing: Vec<usize> =
                     indexes.into_iter().filter(|index| changes.get(*index).is_some_and(stands)).collect();
-                // etcd compared and read at one revision, so at least one change has a failed guard. Otherwise this would never end.
+                // etcd compared and read at one revision, so at least one change has a failed guard.
+                // Otherwise this would never end.
                 if !standing.is_empty() && standing.len() < rejected {
                     waiting.push_back(standing);
                 }
@@ -115,8 +116,8 @@ async fn change_all(context: &EtcdContext, changes: Vec<PartitionChange>) -> Vec
     outcomes
 }
 
-/// The outcome of a change that failed with `error`. If a transaction fills the last space of its database, etcd applies it and still returns
-/// an error (`quotaApplierV3.Txn`).
+/// The outcome of a change that failed with `error`. If a transaction fills the last space of its database,
+/// etcd applies it and still returns an error (`quotaApplierV3.Txn`).
 fn not_written(error: MetadataError) -> PartitionOutcome {
     match error {
         MetadataError::NoSpace => PartitionOutcome::Unknown { why: error.to_string() },

@@ -1,4 +1,5 @@
-//! Producer ids: blocks of 1,000 from one counter in etcd (rule T11). The next block is fetched when half of the current one is used.
+//! Producer ids: blocks of 1,000 from one counter in etcd (rule T11). The next block is fetched when half of
+//! the current one is used.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -30,7 +31,8 @@ pub(crate) struct ProducerIds {
 
 struct Block {
     ids: Range<i64>,
-    /// The next restore ends the block: it may come from an etcd that had gone back already, and so belong to another broker too.
+    /// The next restore ends the block: it may come from an etcd that had gone back already, and so belong to
+    /// another broker too.
     restore: RestoreId,
 }
 
@@ -45,7 +47,8 @@ impl ProducerIds {
         Self { blocks: Mutex::default(), fetch: Arc::default(), state_file }
     }
 
-    /// Takes an id without waiting. The lock is for the fetch of the next block, if one is due and not under way.
+    /// Takes an id without waiting. The lock is for the fetch of the next block, if one is due and not under
+    /// way.
     pub fn take(&self, restore: RestoreId) -> (Option<ProducerId>, Option<OwnedMutexGuard<()>>) {
         let id = {
             let mut blocks = self.blocks.lock();
@@ -84,7 +87,8 @@ impl ProducerIds {
     }
 }
 
-/// Takes the next block from etcd, starting at `first` or above. A block whose response was lost is never used.
+/// Takes the next block from etcd, starting at `first` or above. A block whose response was lost is never
+/// used.
 async fn take_block(context: &EtcdContext, first: i64) -> Result<Range<i64>, MetadataError> {
     let mut taken = 0..0;
     let decide = |now: &CurrentState<ProducerIdsValue>| {

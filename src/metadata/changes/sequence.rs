@@ -12,8 +12,9 @@ use crate::txn::{GuardedTxn, TxnOutcome};
 const ATTEMPTS: u32 = 1_000;
 
 impl Connector {
-    /// Applies the transaction that `write` returns for the number after the last key under `prefix`, or for `first`. It must fail if the
-    /// number is taken. Under contention it skips a random number of them. Returns the number.
+    /// Applies the transaction that `write` returns for the number after the last key under `prefix`, or for
+    /// `first`. It must fail if the number is taken. Under contention it skips a random number of them.
+    /// Returns the number.
     pub async fn append(
         &self,
         prefix: Vec<u8>,

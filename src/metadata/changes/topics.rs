@@ -31,10 +31,11 @@ pub struct NewTopic {
     pub assignment: Vec<Vec<BrokerId>>,
     /// Its dynamic configuration.
     pub configs: BTreeMap<String, String>,
-    /// For a topic whose logs exist: its first leader epoch, above all epochs in the logs. Only the first replica of each partition is then
-    /// in sync.
+    /// For a topic whose logs exist: its first leader epoch, above all epochs in the logs. Only the first
+    /// replica of each partition is then in sync.
     pub adopts_logs_from: Option<LeaderEpoch>,
-    /// For a deleted topic that comes back: the `mod_revision` of its value, which must not have changed. Else 0.
+    /// For a deleted topic that comes back: the `mod_revision` of its value, which must not have changed.
+    /// Else 0.
     pub replaces_revision: i64,
 }
 
@@ -43,7 +44,8 @@ pub struct NewTopic {
 pub enum DeletionStep {
     /// The topic's name is free immediately; its value stays with `deleting` until [`DeletionStep::Finish`].
     Begin,
-    /// As [`DeletionStep::Begin`], but brokers keep the logs for this time, or until [`DeletionStep::EndUndo`].
+    /// As [`DeletionStep::Begin`], but brokers keep the logs for this time, or until
+    /// [`DeletionStep::EndUndo`].
     BeginWithUndo(Millis),
     /// The deletion can be undone, and this broker has kept its logs as strays: it is added to `kept_by`.
     Kept,
@@ -56,8 +58,9 @@ pub enum DeletionStep {
 }
 
 impl Metadata {
-    /// Creates a topic with the given assignment. Like all changes, the call returns the etcd revision once this broker's image contains
-    /// the change, completes even if the caller stops waiting, and fails within about 2 s while etcd does not respond.
+    /// Creates a topic with the given assignment. Like all changes, the call returns the etcd revision once
+    /// this broker's image contains the change, completes even if the caller stops waiting, and fails within
+    /// about 2 s while etcd does not respond.
     pub async fn create_topic(&self, topic: NewTopic) -> Result<i64, MetadataError> {
         check_assignment(&topic.name, &topic.assignment)?;
         let created_ms = self.0.context.clock.latest_ms();
@@ -66,8 +69,8 @@ impl Metadata {
 
     /// Adds partitions `expected..`, with `added` as their replicas, to a topic that has exactly `expected`.
     ///
-    /// Errors: [`MetadataError::NotFound`], [`MetadataError::Conflict`] if it has another number of partitions, and as
-    /// [`Metadata::create_topic`].
+    /// Errors: [`MetadataError::NotFound`], [`MetadataError::Conflict`] if it has another number of
+    /// partitions, and as [`Metadata::create_topic`].
     pub async fn create_partitions(
         &self,
         topic: TopicId,
@@ -77,7 +80,8 @@ impl Metadata {
         self.change(Key::TopicById(topic), move |now| extend(topic, expected, &added, None, now)).await
     }
 
-    /// As [`Metadata::create_partitions`], for partitions whose logs exist: see [`NewTopic::adopts_logs_from`].
+    /// As [`Metadata::create_partitions`], for partitions whose logs exist: see
+    /// [`NewTopic::adopts_logs_from`].
     pub async fn adopt_partitions(
         &self,
         topic: TopicId,
@@ -91,7 +95,8 @@ impl Metadata {
         .await
     }
 
-    /// Makes one step in the deletion of each topic. The steps share transactions, but each has its own result.
+    /// Makes one step in the deletion of each topic. The steps share transactions, but each has its own
+    /// result.
     pub async fn advance_deletions(
         &self,
         steps: BTreeMap<TopicId, DeletionStep>,
@@ -128,7 +133,8 @@ impl Metadata {
         results.unwrap_or_else(|error| steps.into_keys().map(|topic| (topic, Err(error.clone()))).collect())
     }
 
-    /// Begins the deletion of a topic that is not in etcd, but has logs on the brokers `holders`. It continues like any other deletion.
+    /// Begins the deletion of a topic that is not in etcd, but has logs on the brokers `holders`. It
+    /// continues like any other deletion.
     pub async fn delete_unknown_topic(
         &self,
         topic: TopicId,
@@ -177,7 +183,8 @@ fn end_undo(topic: TopicId, now: &CurrentState<TopicValue>) -> Decision {
     }
 }
 
-/// Adds to the final deletion of a topic with these `settings` that its objects in the bucket are deleted too.
+/// Adds to the final deletion of a topic with these `settings` that its objects in the bucket are deleted
+/// too.
 fn end_tier(
     txn: GuardedTxn,
     topic: TopicId,
@@ -250,7 +257,8 @@ impl NewTopic {
     }
 }
 
-/// A broker that was registered at the first attempt is probably about to register again, so a later attempt waits for it.
+/// A broker that was registered at the first attempt is probably about to register again, so a later attempt
+/// waits for it.
 fn wait_for_broker<T>(missing: MetadataError, now: &CurrentState<T>) -> Result<Decision, MetadataError> {
     if now.is_retry { Ok(Decision::Wait(missing)) } else { Err(missing) }
 }
@@ -373,7 +381,8 @@ pub(super) fn finish_deletion(
     }
 }
 
-/// The brokers that may have logs of a topic: those in its value and in its partitions' records, also if they were replaced.
+/// The brokers that may have logs of a topic: those in its value and in its partitions' records, also if they
+/// were replaced.
 fn holders(image: &ClusterImage, topic: TopicId, value: &TopicValue) -> Vec<BrokerId> {
     let recorded = image.topics.get(&topic).into_iter().flat_map(|topic| &topic.partitions);
     let recorded = recorded.flat_map(|partition| {

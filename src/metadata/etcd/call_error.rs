@@ -22,8 +22,9 @@ const TOKEN_OLD: &str = "auth store is old";
 /// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum CallError {
-    /// A transient error of one server or of the network: the server is unreachable, frozen, overloaded, without a leader or not
-    /// a voting member, or the auth token has expired. The next endpoint or a later attempt may succeed.
+    /// A transient error of one server or of the network: the server is unreachable, frozen, overloaded,
+    /// without a leader or not a voting member, or the auth token has expired. The next endpoint or a later
+    /// attempt may succeed.
     #[error("{why}")]
     Transient {
         why: String,

@@ -16,7 +16,8 @@ use super::tls;
 use crate::options::ConnectionOptions;
 
 /// Time between HTTP/2 pings. Not below 5 s: etcd closes connections that ping more often
-/// (`--grpc-keepalive-min-time`). Pings only detect dead connections; the deadlines of calls detect a frozen server.
+/// (`--grpc-keepalive-min-time`). Pings only detect dead connections; the deadlines of calls detect a frozen
+/// server.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 /// The key of a read that only shows how etcd responds.
 const UNUSED_KEY: &str = "/ketcd";

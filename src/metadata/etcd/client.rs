@@ -1,7 +1,7 @@
 //! The connection to etcd: uses one endpoint at a time and sets a deadline for every call.
 //!
-//! The defaults of the client crate are unsuitable: without keep-alive and timeouts a frozen server is never detected,
-//! and responses above 4 MiB are refused.
+//! The defaults of the client crate are unsuitable: without keep-alive and timeouts a frozen server is never
+//! detected, and responses above 4 MiB are refused.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -24,12 +24,12 @@ use crate::keys::{Keys, prefix_end};
 use crate::options::ConnectionOptions;
 use crate::txn::{GuardedTxn, Stored, TxnOutcome};
 
-/// Largest response accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response under load
-/// may be larger.
+/// Largest response accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response
+/// under load may be larger.
 const DECODED_BYTES_MAX: usize = 64 << 20;
 
-/// A connection that is opened on first use and moves to the next endpoint when one fails. Cheap to clone. Belongs to
-/// the runtime on which it is first used.
+/// A connection that is opened on first use and moves to the next endpoint when one fails. Cheap to clone.
+/// Belongs to the runtime on which it is first used.
 #[derive(Clone)]
 pub struct Connector(Arc<Inner>);
 
@@ -137,7 +137,8 @@ impl Connector {
         }))
     }
 
-    /// A connector that begins at the current endpoint, and shares the login and the response time. It may belong to another runtime.
+    /// A connector that begins at the current endpoint, and shares the login and the response time. It may
+    /// belong to another runtime.
     pub(crate) fn with_own_connection(&self) -> Self {
         let other =
             Self::from_parts(self.0.options.clone(), Arc::clone(&self.0.login), self.0.response_time.clone());
@@ -190,7 +191,8 @@ impl Connector {
         net::until_resolved(&address).await.map_err(failed)
     }
 
-    /// Whether etcd has authentication. A token does not show that: it may be from an etcd that was lost, and its successor ignores it.
+    /// Whether etcd has authentication. A token does not show that: it may be from an etcd that was lost, and
+    /// its successor ignores it.
     pub(super) async fn has_authentication(&self) -> Result<bool, CallError> {
         let channel = self.connection()?.channel;
         match self.read_without_login(channel.clone()).await {
@@ -206,8 +208,8 @@ impl Connector {
         Ok(self.0.login.identity(&channel, &self.0.response_time).await? != Identity::Anonymous)
     }
 
-    /// Whether this broker has a user, but etcd is seen to serve anyone. A client certificate may stand for a user, and a new login for
-    /// each check would cost etcd too much, so with a certificate this is `false`.
+    /// Whether this broker has a user, but etcd is seen to serve anyone. A client certificate may stand for a
+    /// user, and a new login for each check would cost etcd too much, so with a certificate this is `false`.
     pub(super) async fn is_login_ignored(&self) -> bool {
         let options = &self.0.options;
         let has_certificate = options.tls.as_ref().is_some_and(|tls| tls.identity.is_some());
@@ -234,7 +236,8 @@ impl Connector {
         self.0.state.lock().generation
     }
 
-    /// Drops the connection of `generation` if it is still the current one, so that the next call connects to the next endpoint.
+    /// Drops the connection of `generation` if it is still the current one, so that the next call connects to
+    /// the next endpoint.
     pub fn failed(&self, generation: u64) {
         let mut state = self.0.state.lock();
         if state.generation == generation {
@@ -259,8 +262,9 @@ impl Connector {
         &self.0.response_time
     }
 
-    /// Runs one call with a deadline. If a server did not accept it, it is sent to the next endpoint immediately; an expired auth token is
-    /// renewed in the same way. The first DNS lookup of a name does not count towards the deadline.
+    /// Runs one call with a deadline. If a server did not accept it, it is sent to the next endpoint
+    /// immediately; an expired auth token is renewed in the same way. The first DNS lookup of a name does not
+    /// count towards the deadline.
     pub(crate) async fn call<T, F>(&self, call: impl Fn(Client) -> F + Send + Sync) -> Result<T, CallError>
     where
         T: Send + 'static,
@@ -269,8 +273,9 @@ impl Connector {
         Ok(self.call_any_endpoint(call).await?.response)
     }
 
-    /// As [`Connector::call`], for a request that changes nothing. Such a request is safe to repeat, so it also goes to the next endpoint
-    /// after a timeout: one silent member must not fail a read that the others can serve.
+    /// As [`Connector::call`], for a request that changes nothing. Such a request is safe to repeat, so it
+    /// also goes to the next endpoint after a timeout: one silent member must not fail a read that the others
+    /// can serve.
     pub(crate) async fn query<T, F>(&self, call: impl Fn(Client) -> F + Send + Sync) -> Result<T, CallError>
     where
         T: Send + 'static,
@@ -351,7 +356,8 @@ impl Connector {
         CallError::timed_out("request")
     }
 
-    /// The revision of etcd, from a linearizable read of `key` on this very connection. It has no time limit, and does not log in.
+    /// The revision of etcd, from a linearizable read of `key` on this very connection. It has no time limit,
+    /// and does not log in.
     pub async fn revision_on(&self, connection: &Connection, key: Vec<u8>) -> Result<i64, CallError> {
         let token = self.0.login.current().and_then(|identity| identity.token());
         let mut client = channel::client(connection.channel.clone(), token).await?;
@@ -402,7 +408,8 @@ impl Connector {
 
     /// Sends one guarded change. A lost response is an outcome, not an error.
     ///
-    /// Errors: [`MetadataError`] if nothing was changed and the request cannot take effect later: too large, refused, or never sent.
+    /// Errors: [`MetadataError`] if nothing was changed and the request cannot take effect later: too large,
+    /// refused, or never sent.
     pub fn submit(&self, txn: GuardedTxn) -> BoxFuture<'_, Result<TxnOutcome, MetadataError>> {
         Box::pin(async move {
             txn.check()?;

@@ -15,7 +15,8 @@ use crate::options::{ConnectionOptions, Password};
 const ROOT: &str = "root";
 
 impl Connector {
-    /// Does nothing while brokers are registered: they may have no password. Several brokers may call this concurrently.
+    /// Does nothing while brokers are registered: they may have no password. Several brokers may call this
+    /// concurrently.
     pub(crate) async fn enable_auth(
         &self,
         keys: &Keys,
@@ -24,7 +25,8 @@ impl Connector {
         let password = options.password.as_ref().and_then(Password::read);
         let Some((user, password)) = options.user.as_ref().zip(password) else {
             warn!(
-                "etcd.login.create has no effect without etcd.user and etcd.password: any client that can connect to etcd can change the cluster"
+                "etcd.login.create has no effect without etcd.user and etcd.password: any client that can \
+                 connect to etcd can change the cluster"
             );
             return Ok(());
         };
@@ -35,7 +37,8 @@ impl Connector {
         }
         if registered > 0 {
             warn!(
-                "etcd has no authentication, and other brokers use it: enable it when all have the password, as docs/etcd.md#enable-authentication-later says"
+                "etcd has no authentication, and other brokers use it: enable it when all have the password, \
+                 as docs/etcd.md#enable-authentication-later says"
             );
             return Ok(());
         }

@@ -1,8 +1,9 @@
 //! The login to etcd, which all connections of a broker share.
 //!
-//! etcd hashes the password for each login, also if the client no longer waits. That costs as much as hundreds of other calls, so repeated
-//! logins can keep an etcd with little CPU time from ever responding. Therefore an auth token outlives its connection, one login runs at a
-//! time and outlives the call that began it, and a failed one is repeated after a growing pause.
+//! etcd hashes the password for each login, also if the client no longer waits. That costs as much as
+//! hundreds of other calls, so repeated logins can keep an etcd with little CPU time from ever responding.
+//! Therefore an auth token outlives its connection, one login runs at a time and outlives the call that began
+//! it, and a failed one is repeated after a growing pause.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -153,8 +154,9 @@ impl Login {
         }
     }
 
-    /// After a timeout, forgets the token if etcd responds only to calls without it. A token names an index of the raft log, and an etcd
-    /// that was restored from a snapshot does not refuse it, but waits for that index.
+    /// After a timeout, forgets the token if etcd responds only to calls without it. A token names an index
+    /// of the raft log, and an etcd that was restored from a snapshot does not refuse it, but waits for that
+    /// index.
     pub fn check_token(self: &Arc<Self>, channel: Channel, identity: Identity, time: &ResponseTime) {
         let Some(token) = identity.token() else { return };
         let login = Arc::clone(self);

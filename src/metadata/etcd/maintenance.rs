@@ -1,4 +1,5 @@
-//! Maintenance of etcd's database: monitors its size, alarms and members and, if the servers are dedicated to ketcd, compacts its history.
+//! Maintenance of etcd's database: monitors its size, alarms and members and, if the servers are dedicated to
+//! ketcd, compacts its history.
 
 use std::time::Duration;
 
@@ -13,11 +14,14 @@ use super::members::{MemberFaults, Members};
 use crate::context::EtcdContext;
 use crate::options::MaintenanceOptions;
 
-/// Number of checks per interval while a member is unhealthy, the database is full, or this broker is not registered.
+/// Number of checks per interval while a member is unhealthy, the database is full, or this broker is not
+/// registered.
 const CHECKS_WHILE_FAILING: u32 = 15;
-/// Consecutive checks after which unhealthy members are reported, so that a member that starts or restarts is not.
+/// Consecutive checks after which unhealthy members are reported, so that a member that starts or restarts is
+/// not.
 const WEAK_CHECKS: u64 = 6;
-/// A compaction at this revision removes nothing: etcd says that it is compacted already, if the user may compact.
+/// A compaction at this revision removes nothing: etcd says that it is compacted already, if the user may
+/// compact.
 const BEFORE_ALL_REVISIONS: i64 = -1;
 /// Part of etcd's message for wrong credentials.
 const WRONG_PASSWORD: &str = "authentication failed";
@@ -37,7 +41,8 @@ pub struct EtcdDatabase {
     pub is_corrupt: bool,
     /// A member counts as weak only when it has been so for a while.
     pub members: MemberFaults,
-    /// Why etcd does not show this user its status. The size is unknown then, and so is the lead of the raft log, which shows a restore.
+    /// Why etcd does not show this user its status. The size is unknown then, and so is the lead of the raft
+    /// log, which shows a restore.
     pub status_refusal: Option<String>,
     /// Why etcd does not let this user compact its history, if the servers are dedicated to ketcd.
     pub compaction_refusal: Option<String>,
@@ -116,7 +121,8 @@ fn log_changes(before: &EtcdDatabase, now: &EtcdDatabase) {
     {
         warn!(
             why,
-            "etcd does not show this user its status: its size is not monitored, and a restore may go unnoticed"
+            "etcd does not show this user its status: its size is not monitored, and a restore may go \
+             unnoticed"
         );
     }
     if before.compaction_refusal.is_none()
@@ -132,7 +138,8 @@ pub(super) struct Refusal {
     why: String,
 }
 
-/// The response to a call, or why etcd refuses it to this user. A wrong password is no such refusal: the session reports it.
+/// The response to a call, or why etcd refuses it to this user. A wrong password is no such refusal: the
+/// session reports it.
 pub(super) fn or_refusal<T>(response: Result<T, CallError>) -> Result<Result<T, Refusal>, CallError> {
     match response {
         Err(CallError::Operator(why)) if !why.contains(WRONG_PASSWORD) => Ok(Err(Refusal { why })),
@@ -151,7 +158,8 @@ impl Compaction {
     /// Compacts if that is due and this broker is the controller. Returns why etcd refuses compactions.
     async fn run(&mut self, context: &EtcdContext, newest: i64) -> Option<String> {
         if !matches!(self.permission, Some(Ok(()))) {
-            // Every broker may become the controller, and the operator should know before the history has grown.
+            // Every broker may become the controller, and the operator should know before the history has
+            // grown.
             self.note(context.connector.compact(BEFORE_ALL_REVISIONS).await);
         }
         if context.session.state(&context.cell.image()).is_controller()
@@ -178,7 +186,8 @@ impl Compaction {
 }
 
 impl EtcdDatabase {
-    /// What the server has shown. Without its status, the history can still be compacted up to `seen_revision`.
+    /// What the server has shown. Without its status, the history can still be compacted up to
+    /// `seen_revision`.
     fn of(status: Result<StatusResponse, Refusal>, alarms: &[AlarmType], seen_revision: i64) -> Self {
         let database = Self {
             revision: seen_revision,
@@ -199,7 +208,8 @@ impl EtcdDatabase {
 }
 
 impl Connector {
-    /// The revision, size and alarms of the server's database. Some versions show a user the alarms and not the status.
+    /// The revision, size and alarms of the server's database. Some versions show a user the alarms and not
+    /// the status.
     async fn database(&self, seen_revision: i64) -> Result<EtcdDatabase, CallError> {
         let status = or_refusal(self.query(|mut client: Client| async move { client.status().await }).await)?;
         let alarms = self.query(|mut client: Client| async move {

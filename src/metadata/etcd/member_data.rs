@@ -1,7 +1,7 @@
 //! What the data directory of a member of etcd holds, by its write-ahead log.
 //!
-//! A member that starts as new writes the list of members as entries of term 1. Every leader has a later term. So a log without a later
-//! entry and without a snapshot holds nothing that a cluster has committed.
+//! A member that starts as new writes the list of members as entries of term 1. Every leader has a later
+//! term. So a log without a later entry and without a snapshot holds nothing that a cluster has committed.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -12,7 +12,8 @@ use tonic_prost::prost::Message;
 
 /// The name of the first file of a log has its sequence number and its first index.
 const FIRST_FILE: &str = "0000000000000000-0000000000000000.wal";
-/// A log that is longer than this has entries of a leader. The file is longer in any case, because etcd preallocates it.
+/// A log that is longer than this has entries of a leader. The file is longer in any case, because etcd
+/// preallocates it.
 const UNUSED_BYTES_MAX: usize = 1 << 20;
 
 /// The types of records in the log.
@@ -49,7 +50,8 @@ impl MemberData {
     }
 }
 
-/// Renames the member's files in etcd's `data-dir`, so that it starts without data. Returns where they are now.
+/// Renames the member's files in etcd's `data-dir`, so that it starts without data. Returns where they are
+/// now.
 pub fn set_aside(directory: &Path, now: Millis) -> io::Result<PathBuf> {
     let unused = directory.join(format!("unused-{now}"));
     small_file::rename(&directory.join("member"), &unused).map(|()| unused)

@@ -20,7 +20,8 @@ pub struct MemberFaults {
     pub outdated_endpoints: Vec<String>,
 }
 
-/// A connection to each configured endpoint. The addresses that members advertise may be unreachable from here.
+/// A connection to each configured endpoint. The addresses that members advertise may be unreachable from
+/// here.
 pub struct Members(Vec<(String, Connector)>);
 
 impl Members {
@@ -80,7 +81,8 @@ fn without_vote(member: &Member) -> Option<String> {
     Some(format!("the member {:x} of etcd ({}) {state}", member.id(), member.peer_urls().join(",")))
 }
 
-/// What is wrong with a member that has applied the entries up to `index`, after another one had those up to `applied`.
+/// What is wrong with a member that has applied the entries up to `index`, after another one had those up to
+/// `applied`.
 fn fault(applied: u64, index: Result<u64, CallError>) -> Option<String> {
     match index.map(|index| applied.saturating_sub(index)) {
         Ok(behind) => (behind > ENTRIES_BEHIND_MAX).then(|| format!("is {behind} entries behind")),
@@ -118,16 +120,18 @@ impl Members {
             && own.iter().all(|member| member.client_urls().is_empty() && !member.name().is_empty())
     }
 
-    /// Prepares the cluster for a member without data. If that member ran before, it is removed and added again: under its old id it could
-    /// contradict its earlier votes. `has_started`: it has a log without entries of a leader, which is discarded if the cluster exists.
+    /// Prepares the cluster for a member without data. If that member ran before, it is removed and added
+    /// again: under its old id it could contradict its earlier votes. `has_started`: it has a log without
+    /// entries of a leader, which is discarded if the cluster exists.
     pub async fn admit(&self, peer_url: &str, has_started: bool) -> Result<InitialState, MetadataError> {
         let asked =
             self.0.iter().map(|(_, connector)| async move { Ok((connector, connector.members().await?)) });
         let mut responses: Vec<Result<_, CallError>> = join_all(asked).await;
         responses.retain(|response| !response.as_ref().is_err_and(CallError::is_unresponsive));
         responses.sort_by_key(Result::is_err);
-        // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer responds and knows its first id.
-        // Otherwise it writes a log with which it can never join, and `has_started` repairs that at the next start.
+        // All members seem to begin now. If that is wrong, etcd refuses to start only if a peer responds and
+        // knows its first id. Otherwise it writes a log with which it can never join, and `has_started`
+        // repairs that at the next start.
         let Some(response) = responses.into_iter().next() else { return Ok(InitialState::New) };
         let (connector, members) = response.map_err(|error| error.about("the list of etcd's members"))?;
         match members.iter().find(|member| member.peer_urls().iter().any(|url| url == peer_url)) {

@@ -1,6 +1,7 @@
 //! How long etcd needs for a response, and the time limits that follow from it.
 //!
-//! Only a response raises a limit, also one that came too late for its call. So a slow etcd gets more time, and a dead member does not.
+//! Only a response raises a limit, also one that came too late for its call. So a slow etcd gets more time,
+//! and a dead member does not.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -33,7 +34,8 @@ impl ResponseTime {
         *self.recent.lock()
     }
 
-    /// Notes the time of a response. After a single slow one, a few fast ones bring the configured limit back.
+    /// Notes the time of a response. After a single slow one, a few fast ones bring the configured limit
+    /// back.
     pub fn note(&self, taken: Duration) {
         let mut recent = self.recent.lock();
         *recent = taken.max(*recent / 2);
@@ -52,7 +54,8 @@ impl ResponseTime {
         (self.recent() * 4).clamp(self.shortest_timeout(), self.longest_timeout())
     }
 
-    /// Waits for a call until its limit; `None` if it has not ended then. Its response is still measured if it comes later.
+    /// Waits for a call until its limit; `None` if it has not ended then. Its response is still measured if
+    /// it comes later.
     pub async fn within_timeout<T: Send + 'static>(
         &self,
         call: BoxFuture<'static, Result<T, CallError>>,

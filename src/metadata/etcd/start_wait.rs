@@ -46,11 +46,12 @@ impl StartWait {
 
     /// Records that an attempt failed.
     ///
-    /// Errors: `error` if no wait helps, or when the limit is reached and an operator must act. [`MetadataError::Unreachable`] when it is
-    /// reached otherwise.
+    /// Errors: `error` if no wait helps, or when the limit is reached and an operator must act.
+    /// [`MetadataError::Unreachable`] when it is reached otherwise.
     pub fn failed(&mut self, error: MetadataError) -> Result<(), MetadataError> {
         let is_retriable = error.retriable();
-        // A pod that ends cannot run the command that restores its copy. Elsewhere, an empty etcd is more likely the wrong one.
+        // A pod that ends cannot run the command that restores its copy. Elsewhere, an empty etcd is more
+        // likely the wrong one.
         let is_lost = error.is_empty_etcd() && self.limit == Duration::MAX;
         let needs_restore = is_lost
             || error.is_older_etcd()

@@ -6,7 +6,8 @@ use super::{ClusterImage, PartitionImage};
 use crate::error::MetadataError;
 use crate::keys::Key;
 
-/// Finds a partition with a lower epoch in `fresh` than in `known`. A lower epoch means that etcd lost data (rule E13).
+/// Finds a partition with a lower epoch in `fresh` than in `known`. A lower epoch means that etcd lost data
+/// (rule E13).
 pub fn older_record(known: &ClusterImage, fresh: &ClusterImage) -> Option<MetadataError> {
     let epochs = |state: &PartitionImage| {
         format!("leader epoch {} and partition epoch {}", state.leader_epoch, state.partition_epoch)

@@ -18,8 +18,8 @@ use super::keys::{BrokerMetaValue, HeldValue, Key, Position, Record, Setting, To
 use super::restored_offsets::RestoredOffsets;
 use super::tiers::Tiers;
 
-/// The cluster's metadata at one etcd revision. Clones share what did not change: a change costs the same with 100,000 topics, and the maps
-/// know what differs between two images.
+/// The cluster's metadata at one etcd revision. Clones share what did not change: a change costs the same
+/// with 100,000 topics, and the maps know what differs between two images.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct ClusterImage {
     /// The image contains all changes up to this etcd revision, as reported by the server.
@@ -40,8 +40,8 @@ pub struct ClusterImage {
     pub features: Arc<BTreeMap<String, i16>>,
     /// Brokers with a live registration.
     pub brokers: OrdMap<BrokerId, Arc<BrokerImage>>,
-    /// Broker epoch of each broker's last registration that ended while it was shutting down. Readers of images may miss the one that shows
-    /// the shutdown. Empty after a snapshot.
+    /// Broker epoch of each broker's last registration that ended while it was shutting down. Readers of
+    /// images may miss the one that shows the shutdown. Empty after a snapshot.
     pub stopped: OrdMap<BrokerId, BrokerEpoch>,
     /// `mod_revision` of each `brokers/intact/<id>`: the broker has lost no data since this broker epoch.
     pub intact: OrdMap<BrokerId, BrokerEpoch>,
@@ -57,7 +57,8 @@ pub struct ClusterImage {
     pub topics: OrdMap<TopicId, Arc<TopicImage>>,
     /// The value of each topic. It implies the state of partitions without a record.
     pub topic_values: OrdMap<TopicId, Arc<TopicValue>>,
-    /// Fields of partition records that only later versions define, to be written back. Empty if all brokers have the same version.
+    /// Fields of partition records that only later versions define, to be written back. Empty if all brokers
+    /// have the same version.
     pub partition_extras: OrdMap<(TopicId, i32), Arc<serde_json::Map<String, serde_json::Value>>>,
     /// Start of the next block of producer ids.
     pub producer_ids_next: i64,
@@ -71,7 +72,8 @@ pub struct ClusterImage {
     pub acls: Arc<Acls>,
     /// Restored values that wait for an operator, by their keys: see [`super::restore::held`].
     pub held: OrdMap<Key, Arc<HeldValue>>,
-    /// `mod_revision` of the keys of the cluster, known brokers, configuration and ACLs. Topics and partitions have their own.
+    /// `mod_revision` of the keys of the cluster, known brokers, configuration and ACLs. Topics and
+    /// partitions have their own.
     pub revisions: OrdMap<Key, i64>,
     /// Keys whose present value cannot be read.
     pub unreadable: BTreeSet<Key>,
@@ -87,8 +89,8 @@ pub struct CandidateImage {
     pub epoch: ControllerEpoch,
 }
 
-/// A topic: the value of `topics/id/<uuid>` and the partitions' records. `Eq` lets `Arc` compare pointers first: a comparison of two
-/// images does not look into topics that they share.
+/// A topic: the value of `topics/id/<uuid>` and the partitions' records. `Eq` lets `Arc` compare pointers
+/// first: a comparison of two images does not look into topics that they share.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicImage {
     pub id: TopicId,
@@ -125,7 +127,8 @@ impl ClusterImage {
         Position { generation, restored_revision, revision }
     }
 
-    /// The `mod_revision` of a key that outlives processes, if it exists. That of a partition is 0 while it has no record.
+    /// The `mod_revision` of a key that outlives processes, if it exists. That of a partition is 0 while it
+    /// has no record.
     pub fn revision_of(&self, key: &Key) -> Option<i64> {
         match key {
             Key::TopicById(id) => self.topics.get(id).map(|topic| topic.mod_revision),
@@ -134,7 +137,8 @@ impl ClusterImage {
         }
     }
 
-    /// The content of a key with configuration or ACLs, which is empty if the key does not exist; `None` for other keys.
+    /// The content of a key with configuration or ACLs, which is empty if the key does not exist; `None` for
+    /// other keys.
     pub fn setting(&self, key: &Key) -> Option<Setting> {
         match key {
             Key::Config(entity) => {
@@ -205,7 +209,8 @@ impl ClusterImage {
         self.topic_by_id(id).is_none() && self.undo(id).is_none()
     }
 
-    /// As [`ClusterImage::is_gone`], but not for a topic that may only have vanished in an accident, and whose logs an operator can adopt.
+    /// As [`ClusterImage::is_gone`], but not for a topic that may only have vanished in an accident, and
+    /// whose logs an operator can adopt.
     pub fn is_known_as_deleted(&self, id: TopicId) -> bool {
         let had_accident =
             self.restored_revision != 0 || self.restore_generation != 0 || !self.held.is_empty();
@@ -226,7 +231,8 @@ impl ClusterImage {
         all.chain(ids.into_iter().flatten().filter_map(|id| self.topics.get(id)))
     }
 
-    /// Topics that differ from those in `before` or have another configuration, also those that exist only there. Linear in the changes.
+    /// Topics that differ from those in `before` or have another configuration, also those that exist only
+    /// there. Linear in the changes.
     pub fn changed_topics(&self, before: &Self) -> BTreeSet<TopicId> {
         let topics = before.topics.diff(&self.topics).map(|change| *changed_key(&change));
         let configured = before.configs.diff(&self.configs).filter_map(|change| match changed_key(&change) {
@@ -251,13 +257,14 @@ impl ClusterImage {
         (topics.by_ref().take(most).collect(), topics.next().map(|topic| topic.id))
     }
 
-    /// Whether the state of this partition comes from a backup of etcd. Leader epochs, changes of the ISR and reports of lost data may be
-    /// missing.
+    /// Whether the state of this partition comes from a backup of etcd. Leader epochs, changes of the ISR and
+    /// reports of lost data may be missing.
     pub fn is_from_backup(&self, topic: &TopicImage, state: &PartitionImage) -> bool {
         topic.mod_revision.max(state.partition_epoch.get()) <= self.restored_revision
     }
 
-    /// Removes the leaders from the states that come from a backup: another broker may have led since, so the logs must decide (rule E13).
+    /// Removes the leaders from the states that come from a backup: another broker may have led since, so the
+    /// logs must decide (rule E13).
     pub fn forget_restored_leaders(&mut self) {
         let is_led = |image: &Self, topic: &TopicImage, state: &PartitionImage| {
             state.leader.is_some() && image.is_from_backup(topic, state) && !mutated(Mutation::E13OldIsr)
@@ -272,7 +279,8 @@ impl ClusterImage {
         }
     }
 
-    /// The record of a partition as in this image, with the fields of later versions. A change of the partition starts from it.
+    /// The record of a partition as in this image, with the fields of later versions. A change of the
+    /// partition starts from it.
     pub fn partition_record(&self, topic: TopicId, partition: i32) -> Option<Record<PartitionImage>> {
         let image = self.partition(topic, partition)?;
         let unknown = self.partition_extras.get(&(topic, partition));
@@ -311,7 +319,8 @@ impl ClusterImage {
             && self.brokers.values().zip(other.brokers.values()).all(same)
     }
 
-    /// Whether a broker is registered and still recovers logs. It may be in the ISR of a partition that it cannot serve yet.
+    /// Whether a broker is registered and still recovers logs. It may be in the ISR of a partition that it
+    /// cannot serve yet.
     pub fn recovers_logs(&self, id: BrokerId) -> bool {
         self.brokers.get(&id).is_some_and(|live| live.recovers_logs)
     }
@@ -322,7 +331,8 @@ impl ClusterImage {
         self.brokers.get(&id).map(|live| live.location()).or_else(last).unwrap_or_default()
     }
 
-    /// Whether `other` has the same dynamic configuration of `entity`. Compares pointers: images share unchanged entries.
+    /// Whether `other` has the same dynamic configuration of `entity`. Compares pointers: images share
+    /// unchanged entries.
     pub fn has_same_config(&self, other: &Self, entity: &ConfigEntity) -> bool {
         match (self.config(entity), other.config(entity)) {
             (None, None) => true,
@@ -359,7 +369,8 @@ fn changed_key<'i, K, V>(change: &DiffItem<'i, 'i, K, V>) -> &'i K {
     }
 }
 
-/// The topics for which a condition holds, updated incrementally: the cost of each image is linear in its changes.
+/// The topics for which a condition holds, updated incrementally: the cost of each image is linear in its
+/// changes.
 pub struct SelectedTopics {
     seen: Arc<ClusterImage>,
     ids: BTreeSet<TopicId>,
@@ -391,7 +402,8 @@ impl SelectedTopics {
     }
 }
 
-/// The number of replicas of each broker, updated incrementally: the cost of each image is linear in its changes.
+/// The number of replicas of each broker, updated incrementally: the cost of each image is linear in its
+/// changes.
 #[derive(Debug, Default)]
 pub struct ReplicaCounts {
     seen: Arc<ClusterImage>,

@@ -30,7 +30,8 @@ pub enum ConfigEntity {
     RemoteStore,
     /// Offsets that a restore from a bucket leaves for their coordinator: see [`crate::restored_offsets`].
     RestoredOffsets(RestoredPart),
-    /// Clients with quotas. This must stay the last variant: see [`ClusterImage::quotas`](crate::image::ClusterImage::quotas).
+    /// Clients with quotas. This must stay the last variant: see
+    /// [`ClusterImage::quotas`](crate::image::ClusterImage::quotas).
     Quota(QuotaEntity),
 }
 
@@ -53,12 +54,15 @@ impl fmt::Display for ConfigEntity {
     }
 }
 
-/// One of the things that `ketcd apply` remembers. Its name is that of its key in etcd, and of its resource in DescribeConfigs.
+/// One of the things that `ketcd apply` remembers. Its name is that of its key in etcd, and of its resource
+/// in DescribeConfigs.
 ///
-/// Brokers pass the claims on as they are stored, and `ketcd apply` decodes them. So a broker loses no field of a later version.
+/// Brokers pass the claims on as they are stored, and `ketcd apply` decodes them. So a broker loses no field
+/// of a later version.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Applied {
-    /// How far the controller has come with its resource files. Clients cannot read it, because it has a digest of passwords.
+    /// How far the controller has come with its resource files. Clients cannot read it, because it has a
+    /// digest of passwords.
     Progress,
     /// The claims of all owners on one object.
     Claims { subject: String },

@@ -1,7 +1,8 @@
 //! The schema of the cluster's keys in etcd. Only this module encodes and decodes keys.
 //!
-//! Values are JSON with `"v": 1` ([`Record`]). Fields that this version does not define survive a rewrite ([`Record::unknown`]), so that old
-//! and new brokers can run in one cluster. An unknown key gives a [`KeyError`]: it is counted and skipped.
+//! Values are JSON with `"v": 1` ([`Record`]). Fields that this version does not define survive a rewrite
+//! ([`Record::unknown`]), so that old and new brokers can run in one cluster. An unknown key gives a
+//! [`KeyError`]: it is counted and skipped.
 //!
 //! Read first: [`Key`], then `values/`.
 
@@ -29,44 +30,51 @@ pub use values::{
 /// A decoded key of the cluster.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
 pub enum Key {
-    /// `cluster`: the cluster's id. The first broker creates it; it is never deleted. Value: [`ClusterValue`].
+    /// `cluster`: the cluster's id. The first broker creates it; it is never deleted. Value:
+    /// [`ClusterValue`].
     Cluster,
     /// `brokers/live/<id>`, leased: a broker's registration. Value: [`BrokerImage`].
     BrokerLive(BrokerId),
-    /// `brokers/intact/<id>`: its `mod_revision` is the broker epoch since which the broker has lost no data. Value: empty.
+    /// `brokers/intact/<id>`: its `mod_revision` is the broker epoch since which the broker has lost no data.
+    /// Value: empty.
     BrokerIntact(BrokerId),
-    /// `brokers/last/<id>`: the last registration; its `mod_revision` is the broker epoch. Value: [`BrokerLastValue`].
+    /// `brokers/last/<id>`: the last registration; its `mod_revision` is the broker epoch. Value:
+    /// [`BrokerLastValue`].
     BrokerLast(BrokerId),
     /// `brokers/meta/<id>`: broker metadata that outlives a registration. Value: [`BrokerMetaValue`].
     BrokerMeta(BrokerId),
     /// `brokers/ids/<n, 10 digits>`: an automatic node id. Value: [`AutoIdValue`].
     BrokerAutoId(BrokerId),
-    /// `controller/<lease id, 16 hexadecimal digits>`, leased: a candidate. The one with the smallest `create_revision` is the controller, and
-    /// that revision is its epoch. Value: [`CandidateValue`].
+    /// `controller/<lease id, 16 hexadecimal digits>`, leased: a candidate. The one with the smallest
+    /// `create_revision` is the controller, and that revision is its epoch. Value: [`CandidateValue`].
     Candidate(i64),
     /// `topics/name/<topic>`: the topic's id. Value: [`TopicNameValue`].
     TopicByName(TopicName),
     /// `topics/id/<uuid>`: the topic. Value: [`TopicValue`].
     TopicById(TopicId),
-    /// `partitions/<uuid>/<index, 10 digits>`: a partition whose state differs from its assignment. Value: [`PartitionImage`].
+    /// `partitions/<uuid>/<index, 10 digits>`: a partition whose state differs from its assignment. Value:
+    /// [`PartitionImage`].
     ///
-    /// Written by the leader (ISR), by candidates (leadership) and by the controller (the rest), always with a compare of the `mod_revision`
-    /// that was read. That revision is the partition epoch.
+    /// Written by the leader (ISR), by candidates (leadership) and by the controller (the rest), always with
+    /// a compare of the `mod_revision` that was read. That revision is the partition epoch.
     Partition(TopicId, i32),
     /// `config/<type>/<name>`: dynamic configuration. Value: [`ConfigValue`].
     Config(ConfigEntity),
     /// `acls/<type>/<pattern>/<name>`: ACLs. Value: [`AclsValue`].
     Acls(ResourcePattern),
-    /// `producer-ids`: the next block's start, changed only with a compare of its `mod_revision`. Value: [`ProducerIdsValue`].
+    /// `producer-ids`: the next block's start, changed only with a compare of its `mod_revision`. Value:
+    /// [`ProducerIdsValue`].
     ProducerIds,
     /// `audit/<n, 20 digits>`: who changed what. The oldest ones are deleted. Value: [`AuditValue`].
     Audit(u64),
-    /// `held/<key>`: the restored value of a key that has a safer one until an operator decides. Value: [`HeldValue`].
+    /// `held/<key>`: the restored value of a key that has a safer one until an operator decides. Value:
+    /// [`HeldValue`].
     Held(Box<Key>),
 }
 
 impl Key {
-    /// Whether the key stays after its last setting was removed. So its absence shows a mistake, and does not mean the defaults.
+    /// Whether the key stays after its last setting was removed. So its absence shows a mistake, and does not
+    /// mean the defaults.
     pub const fn stays_when_empty(&self) -> bool {
         matches!(
             self,
@@ -74,7 +82,8 @@ impl Key {
         )
     }
 
-    /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages, or of a tier's generation.
+    /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages,
+    /// or of a tier's generation.
     pub fn is_never_rolled_back(&self) -> bool {
         matches!(self, Self::Config(ConfigEntity::Applied(name)) if *name != Applied::Progress)
             || matches!(self, Self::Config(ConfigEntity::Tier(_)))
@@ -229,7 +238,8 @@ const fn word_of_pattern(pattern: PatternType) -> &'static str {
     }
 }
 
-/// A key that is not under the cluster's prefix, or that this version does not define: it belongs to a later version or to another program.
+/// A key that is not under the cluster's prefix, or that this version does not define: it belongs to a later
+/// version or to another program.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("key {0:?} is unknown to this version of ketcd")]
 pub struct KeyError(String);
@@ -258,7 +268,8 @@ impl Keys {
         Self { prefix: format!("{}/", prefix.trim_end_matches('/')) }
     }
 
-    /// The name and the key prefix of the cluster that a key belongs to. `None` if the key is not under `/ketcd/`.
+    /// The name and the key prefix of the cluster that a key belongs to. `None` if the key is not under
+    /// `/ketcd/`.
     pub fn cluster_of(key: &[u8]) -> Option<(String, String)> {
         let (name, _) = std::str::from_utf8(key).ok()?.strip_prefix(CLUSTERS)?.split_once('/')?;
         Some((decode(name)?, format!("{CLUSTERS}{name}/")))
@@ -283,7 +294,8 @@ impl Keys {
         prefix
     }
 
-    /// The keys in which the brokers of an adoption publish their parts, `PREFIX#parts/LEASE/CHUNK`. They lie beside the cluster's prefix, because the cluster does not exist yet.
+    /// The keys in which the brokers of an adoption publish their parts, `PREFIX#parts/LEASE/CHUNK`. They lie
+    /// beside the cluster's prefix, because the cluster does not exist yet.
     pub(crate) fn parts(&self) -> Self {
         Self::under(&format!("{}#parts", self.prefix.trim_end_matches('/')))
     }

@@ -4,8 +4,8 @@ use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
 use serde_json::{Map, Value};
 
-/// The version in `"v"` that this software writes and reads. New fields do not change it. A shape that this version cannot read may only be
-/// written from a finalized level on ([`crate::features`]).
+/// The version in `"v"` that this software writes and reads. New fields do not change it. A shape that this
+/// version cannot read may only be written from a finalized level on ([`crate::features`]).
 pub const VALUE_VERSION: u32 = 1;
 
 /// A value as stored in etcd: `{"v":1, <fields of T>, <fields of later versions>}`.
@@ -51,7 +51,8 @@ impl<T: Serialize + DeserializeOwned> Record<T> {
 
     /// Reads a value.
     pub fn decode(bytes: &[u8]) -> Result<Self, ValueError> {
-        // serde copies all fields to find the unknown ones. Almost no value has any, and then it is what this version writes.
+        // serde copies all fields to find the unknown ones. Almost no value has any, and then it is what this
+        // version writes.
         if let Ok(value) = serde_json::from_slice(bytes) {
             let record = Self::new(value);
             if record.encode() == bytes {
@@ -65,7 +66,8 @@ impl<T: Serialize + DeserializeOwned> Record<T> {
         }
     }
 
-    /// A value of a later version may lack known fields: then the version is the reason, not the missing field.
+    /// A value of a later version may lack known fields: then the version is the reason, not the missing
+    /// field.
     fn why(bytes: &[u8], error: &serde_json::Error) -> ValueError {
         let version = serde_json::from_slice::<Value>(bytes).ok().and_then(|value| value.get("v")?.as_u64());
         match version {

@@ -54,7 +54,8 @@ pub struct HeldValue {
     pub what: Vec<String>,
     /// The file with the newer metadata, and its broker.
     pub source: String,
-    /// The key is that of a topic that the restored metadata lacks. Brokers do not create it again by themselves.
+    /// The key is that of a topic that the restored metadata lacks. Brokers do not create it again by
+    /// themselves.
     #[serde(default)]
     pub keeps_name_free: bool,
 }
@@ -62,8 +63,8 @@ pub struct HeldValue {
 /// [`super::ClusterValue::restored_revision`] while the metadata of a cluster is being replaced.
 pub const UNFINISHED: i64 = i64::MAX;
 
-/// The lowest id after an accepted rollback of etcd. It grows with the time by 100,000 a second, so it is above all ids that were
-/// assigned since any earlier backup.
+/// The lowest id after an accepted rollback of etcd. It grows with the time by 100,000 a second, so it is
+/// above all ids that were assigned since any earlier backup.
 pub const fn first_after_rollback(now_ms: Millis) -> i64 {
     now_ms.saturating_mul(100)
 }

@@ -1,7 +1,8 @@
-//! The broker's session: one lease, its registration, and their state, which every thread reads without waiting.
+//! The broker's session: one lease, its registration, and their state, which every thread reads without
+//! waiting.
 //!
-//! The supervisor ([`supervisor`]) runs on its own thread and writes [`Session`]; every thread reads it. A lease shows liveness
-//! only (rule E5). This module decides when this broker must regard *itself* as fenced.
+//! The supervisor ([`supervisor`]) runs on its own thread and writes [`Session`]; every thread reads it. A
+//! lease shows liveness only (rule E5). This module decides when this broker must regard *itself* as fenced.
 
 pub(super) mod probe;
 pub(super) mod register;
@@ -39,7 +40,8 @@ pub struct SessionState {
     pub why: Option<String>,
     /// etcd has responded with a state that this broker does not accept, such as an empty or an older one.
     pub is_refused: bool,
-    /// The deadline of the lease has passed, or the registration is gone: other brokers may treat this broker as dead.
+    /// The deadline of the lease has passed, or the registration is gone: other brokers may treat this broker
+    /// as dead.
     pub fenced: bool,
     /// Why the last attempt to register again has failed, although etcd responded.
     pub registration_error: Option<MetadataError>,
@@ -82,7 +84,8 @@ pub(super) struct Session {
     registration_error: Mutex<Option<MetadataError>>,
     refusal: Mutex<Option<MetadataError>>,
     refused: AtomicBool,
-    /// Wakes the feed after each refusal: only the feed can prove that etcd again has the state that this broker knows.
+    /// Wakes the feed after each refusal: only the feed can prove that etcd again has the state that this
+    /// broker knows.
     pub refusals: Notify,
     data_may_be_lost: AtomicBool,
     /// See [`super::Metadata::is_after_restore`].
@@ -94,7 +97,8 @@ pub(super) struct Session {
     /// The process is ending: it does not register again.
     last_registration: AtomicBool,
     registrations: watch::Sender<BrokerEpoch>,
-    /// The watch may show the end of a key before the response to its creation arrives, and no later image need follow.
+    /// The watch may show the end of a key before the response to its creation arrives, and no later image
+    /// need follow.
     newest_image: Mutex<Arc<ClusterImage>>,
     /// Wakes the supervisor before its next regular check.
     pub wake: Notify,
@@ -132,7 +136,8 @@ impl Session {
         self.registrations.subscribe()
     }
 
-    /// Whether the deadline has passed, the registration is gone, or the state of etcd was refused. Reads only atomics.
+    /// Whether the deadline has passed, the registration is gone, or the state of etcd was refused. Reads
+    /// only atomics.
     #[inline]
     pub fn is_fenced(&self) -> bool {
         self.remaining().is_zero() || self.is_lost() || self.is_refused()
@@ -209,8 +214,8 @@ impl Session {
         }
     }
 
-    /// Refuses the state of etcd, e.g. after a rollback. The broker stays fenced until an operator acts, or until
-    /// [`Self::accept`].
+    /// Refuses the state of etcd, e.g. after a rollback. The broker stays fenced until an operator acts, or
+    /// until [`Self::accept`].
     pub fn refuse(&self, error: MetadataError) {
         let mut refusal = self.refusal.lock();
         if refusal.as_ref() != Some(&error) {
@@ -221,7 +226,8 @@ impl Session {
         self.refusals.notify_one();
     }
 
-    /// Notes that etcd has the state that this broker knows, for example because an endpoint belonged to another etcd for a while.
+    /// Notes that etcd has the state that this broker knows, for example because an endpoint belonged to
+    /// another etcd for a while.
     pub fn accept(&self) {
         let mut refusal = self.refusal.lock();
         *refusal = None;
@@ -239,7 +245,8 @@ impl Session {
         self.refused.load(Ordering::Acquire)
     }
 
-    /// Fails immediately while etcd does not even respond to renewals. In any other outage, a small change may still succeed.
+    /// Fails immediately while etcd does not even respond to renewals. In any other outage, a small change
+    /// may still succeed.
     pub fn check_reachable(&self) -> Result<(), MetadataError> {
         if let Some(error) = &*self.refusal.lock() {
             return Err(error.clone());
@@ -263,8 +270,8 @@ impl Session {
         self.data_may_be_lost.store(true, Ordering::Release);
     }
 
-    /// Takes the note for a registration. If the registration fails, the caller notes it again. A note made in the meantime stays for the
-    /// next one.
+    /// Takes the note for a registration. If the registration fails, the caller notes it again. A note made
+    /// in the meantime stays for the next one.
     fn take_data_lost(&self) -> bool {
         self.data_may_be_lost.swap(false, Ordering::AcqRel)
     }
@@ -293,7 +300,8 @@ impl Session {
         (epoch > 0).then(|| (self.lease(), ControllerEpoch(epoch)))
     }
 
-    /// Stores the `create_revision` of the candidate key under `lease`. Ignores a lease that is not the current one.
+    /// Stores the `create_revision` of the candidate key under `lease`. Ignores a lease that is not the
+    /// current one.
     fn set_candidacy(&self, lease: i64, create_revision: i64) {
         if self.lease() == lease {
             self.candidacy.store(create_revision, Ordering::Release);
@@ -308,7 +316,8 @@ impl Session {
         (Some(broker) == self.broker() && epoch == mine).then_some(epoch)
     }
 
-    /// Compares a new image with the session. A deleted registration fences the broker even if its lease is renewed.
+    /// Compares a new image with the session. A deleted registration fences the broker even if its lease is
+    /// renewed.
     pub fn observe(&self, image: &Arc<ClusterImage>) {
         let mut newest = self.newest_image.lock();
         *newest = Arc::clone(image);
@@ -326,7 +335,8 @@ impl Session {
         }
     }
 
-    /// Returns whether `image` shows that the candidacy has ended. The next renewal enters the election again.
+    /// Returns whether `image` shows that the candidacy has ended. The next renewal enters the election
+    /// again.
     fn forget_lost_candidacy(&self, image: &ClusterImage) -> bool {
         let Some((lease, candidacy)) = self.candidacy() else { return false };
         // The exchange keeps a candidacy that was stored in the meantime.
@@ -359,7 +369,8 @@ impl Session {
     }
 }
 
-/// The deadline of rule E6: the time just before the request was sent, plus the granted TTL, minus a margin for clocks that differ.
+/// The deadline of rule E6: the time just before the request was sent, plus the granted TTL, minus a margin
+/// for clocks that differ.
 fn deadline_of(sent: Duration, granted: Duration) -> Duration {
     let margin = Duration::from_millis(500).max(granted / 10);
     sent + granted.saturating_sub(margin)

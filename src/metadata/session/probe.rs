@@ -48,8 +48,8 @@ pub(crate) async fn run(connector: &Connector, keys: &Keys, session: &Session) {
     }
 }
 
-/// On request, gives up the session if only small requests reach etcd (rule L17). `connector` is that of the renewals: a new connection
-/// would need large packets for TLS.
+/// On request, gives up the session if only small requests reach etcd (rule L17). `connector` is that of the
+/// renewals: a new connection would need large packets for TLS.
 pub(super) async fn resign_on_request(connector: &Connector, keys: &Keys, session: &Session) {
     loop {
         session.large_requests_doubted.notified().await;
@@ -67,7 +67,8 @@ pub(super) async fn resign_on_request(connector: &Connector, keys: &Keys, sessio
     }
 }
 
-/// Fails while the reason of [`resign_on_request`] lasts. A registration may be small enough, and would attract leaderships again.
+/// Fails while the reason of [`resign_on_request`] lasts. A registration may be small enough, and would
+/// attract leaderships again.
 pub(super) async fn check_before_registration(
     connector: &Connector,
     keys: &Keys,
@@ -86,7 +87,8 @@ async fn probe(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
     send_large(connector, keys).await
 }
 
-/// Unlike other reads, it ends at its first timeout, so that an outage is reported without a wait for each endpoint.
+/// Unlike other reads, it ends at its first timeout, so that an outage is reported without a wait for each
+/// endpoint.
 async fn send_small(connector: &Connector, keys: &Keys) -> Result<(), ProbeError> {
     let call = |mut client: Client| {
         let key = keys.bytes(&Key::Cluster);

@@ -1,4 +1,5 @@
-//! Registration of this broker: checks the cluster id, takes a node id, and waits for another session that holds the id.
+//! Registration of this broker: checks the cluster id, takes a node id, and waits for another session that
+//! holds the id.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -90,7 +91,8 @@ impl Registrar {
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
                 self.connector.enable_auth(&self.keys, &self.options.connection).await?;
             }
-            // The lease comes after the checks: the grants of a broker that waits for an operator would hide that etcd was restored.
+            // The lease comes after the checks: the grants of a broker that waits for an operator would hide
+            // that etcd was restored.
             let sent = self.options.clock.elapsed();
             let (lease, granted) = self.connector.grant(self.options.session_ttl).await?;
             self.first = false;
@@ -107,7 +109,8 @@ impl Registrar {
                     if lost && !data_may_be_lost {
                         warn!(
                             broker = %id,
-                            "the data directories are older than this broker's last registration: its replicas catch up again"
+                            "the data directories are older than this broker's last registration: its \
+                             replicas catch up again"
                         );
                     }
                     let deadline = deadline_of(sent, granted);
@@ -138,8 +141,9 @@ impl Registrar {
         Ok(self.connector.read(self.keys.bytes(&Key::BrokerLast(id))).await?.0)
     }
 
-    /// Whether the disks are older than the last registration: a restored snapshot, or a copy of disks that stayed in use. Then data
-    /// may be lost (rule B2). An earlier registration of this process does not count, even if its response was lost.
+    /// Whether the disks are older than the last registration: a restored snapshot, or a copy of disks that
+    /// stayed in use. Then data may be lost (rule B2). An earlier registration of this process does not
+    /// count, even if its response was lost.
     fn disks_are_older_than(&self, last: Option<&Stored>) -> bool {
         let known = |incarnation: Uuid| {
             incarnation == self.options.registration.incarnation
@@ -150,8 +154,8 @@ impl Registrar {
         !self.options.accept_rollback && !last.is_some_and(|last| known(last.value.incarnation))
     }
 
-    /// Checks that this etcd belongs to the broker's cluster and was not rolled back (rule E13). Returns the state of the cluster key,
-    /// which the registration compares.
+    /// Checks that this etcd belongs to the broker's cluster and was not rolled back (rule E13). Returns the
+    /// state of the cluster key, which the registration compares.
     async fn check_cluster(&self) -> Result<ClusterKey, MetadataError> {
         loop {
             // Before the read: the watch may deliver newer revisions while the read is under way.
@@ -191,7 +195,8 @@ impl Registrar {
         }
     }
 
-    /// The record of a cluster that this registration creates. A broker of another cluster needs an operator's consent.
+    /// The record of a cluster that this registration creates. A broker of another cluster needs an
+    /// operator's consent.
     async fn new_cluster(&self, expected: Option<String>) -> Result<ClusterKey, MetadataError> {
         if !self.options.accept_rollback
             && let Some(expected) = expected.clone()
@@ -217,8 +222,8 @@ impl Registrar {
         Ok(ClusterKey::Absent(Record::new(value)))
     }
 
-    /// Acts on whether etcd continues this broker's last run. Returns whether the cluster's record, which was `cluster` at `revision`, has
-    /// changed.
+    /// Acts on whether etcd continues this broker's last run. Returns whether the cluster's record, which was
+    /// `cluster` at `revision`, has changed.
     async fn note_restore(&self, cluster: &ClusterValue, revision: i64) -> Result<bool, MetadataError> {
         let seen = self.state_file.state();
         let position = cluster.position(revision);
@@ -229,7 +234,8 @@ impl Registrar {
         let mut signs = RestoreSigns { revision, lead, snapshot_end: 0 };
         let was_restored = signs.was_restored(cluster);
 
-        // Without a sign of a restore, the start needs no keys. The watch compares them when it has read them.
+        // Without a sign of a restore, the start needs no keys. The watch compares them when it has read
+        // them.
         let mut known = seen.outline();
         let mut fresh = cluster.outline(revision);
         let mut refusal = seen.refusal_in(position.generation);
@@ -270,7 +276,8 @@ impl Registrar {
         Ok(true)
     }
 
-    /// Reads this broker's copy of the metadata and the keys in etcd, and completes `signs`. `None` if there is no copy.
+    /// Reads this broker's copy of the metadata and the keys in etcd, and completes `signs`. `None` if there
+    /// is no copy.
     async fn read_copy_and_keys(
         &self,
         signs: &mut RestoreSigns,
@@ -311,8 +318,8 @@ impl Registrar {
         Ok(id)
     }
 
-    /// Handles another session that holds this node id. If it belongs to an earlier process of this broker, its lease is revoked; otherwise
-    /// this waits until it ends.
+    /// Handles another session that holds this node id. If it belongs to an earlier process of this broker,
+    /// its lease is revoked; otherwise this waits until it ends.
     async fn end_or_await_holder(&self, id: BrokerId, holder: &Stored) -> Result<(), MetadataError> {
         let live = Record::<BrokerImage>::decode(&holder.value).map(|record| record.value).ok();
         let now = self.session.registration.lock().clone();
@@ -327,10 +334,14 @@ impl Registrar {
         }
         let host = live.map_or_else(|| "an unreadable registration".to_owned(), |live| live.host);
         let mut before = self.connector.time_to_live(holder.lease).await?;
-        warn!(broker = %id, host, wait_s = before.left.as_secs(), "node.id is in use, waiting for that session's end");
+        warn!(
+            broker = %id, host, wait_s = before.left.as_secs(),
+            "node.id is in use, waiting for that session's end"
+        );
 
         while !self.ends_within(holder, before.left + HOLDER_GRACE).await? {
-            // Only a renewal by the holder shows that it runs. A new leader of etcd renews all leases, and a busy one revokes them late.
+            // Only a renewal by the holder shows that it runs. A new leader of etcd renews all leases, and a
+            // busy one revokes them late.
             let after = self.connector.time_to_live(holder.lease).await?;
             let is_renewed = after.raft_term == before.raft_term && !after.left.is_zero();
             if is_renewed || holder.lease == 0 {

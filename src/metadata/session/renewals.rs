@@ -1,7 +1,8 @@
 //! The renewals of one lease.
 //!
-//! If a response is late, the next renewal goes to the next endpoint at once. The late one is still awaited, and counts from the time when it
-//! was sent (rule E6). So a dead member is left quickly, and a slow etcd does not cost the session.
+//! If a response is late, the next renewal goes to the next endpoint at once. The late one is still awaited,
+//! and counts from the time when it was sent (rule E6). So a dead member is left quickly, and a slow etcd
+//! does not cost the session.
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -47,7 +48,8 @@ pub(super) struct Renewals {
     granted_at: Instant,
     /// How long that one took; zero after a failure.
     last_taken: Duration,
-    /// A renewal has failed, so the watch may have missed the end of the registration: the next ones also read its key.
+    /// A renewal has failed, so the watch may have missed the end of the registration: the next ones also
+    /// read its key.
     is_doubtful: bool,
 }
 

@@ -1,8 +1,8 @@
-//! The supervisor: grants and renews the lease, detects its loss and registers again. It retries forever and never
-//! ends the process.
+//! The supervisor: grants and renews the lease, detects its loss and registers again. It retries forever and
+//! never ends the process.
 //!
-//! It has its own thread, runtime and connection to etcd. No log access, memory map or large read runs there, so that
-//! a page fault or a slow watch cannot delay a renewal.
+//! It has its own thread, runtime and connection to etcd. No log access, memory map or large read runs there,
+//! so that a page fault or a slow watch cannot delay a renewal.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -74,7 +74,8 @@ impl Supervisor {
                 continue;
             }
 
-            // With a registration, a broker that refuses the state of etcd would keep others from taking over.
+            // With a registration, a broker that refuses the state of etcd would keep others from taking
+            // over.
             let stays_out = self.session.is_last_registration() || self.session.is_refused();
             let pause = if stays_out { REFUSED_RETRY } else { self.register_again().await };
             let _ = tokio::time::timeout(pause, self.session.wake.notified()).await;
@@ -156,7 +157,8 @@ impl Supervisor {
         }
     }
 
-    /// Registers again after the old registration ended. The readers of the session state handle roles and logs.
+    /// Registers again after the old registration ended. The readers of the session state handle roles and
+    /// logs.
     async fn register_again(&mut self) -> Duration {
         let Registrar { connector, keys, .. } = &self.registrar;
         if let Err(error) = probe::check_before_registration(connector, keys, &self.session).await {
@@ -199,7 +201,8 @@ impl Supervisor {
         }
     }
 
-    /// Enters the controller election, unless already entered. Runs in a separate task, so that no write delays a renewal.
+    /// Enters the controller election, unless already entered. Runs in a separate task, so that no write
+    /// delays a renewal.
     fn campaign(&mut self, lease: i64, epoch: BrokerEpoch) {
         let Some(id) = self.registrar.node_id else { return };
         if self.session.candidacy().is_some() {

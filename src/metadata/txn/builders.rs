@@ -19,8 +19,8 @@ pub enum ClusterKey {
     Unchanged(Vec<u8>),
 }
 
-/// Registers a broker under its lease (rule E3). Puts the key `intact/<id>` if data may have been lost since the last registration (rule
-/// B2). A rejection returns the current registration of the id.
+/// Registers a broker under its lease (rule E3). Puts the key `intact/<id>` if data may have been lost since
+/// the last registration (rule B2). A rejection returns the current registration of the id.
 pub fn register(
     keys: &Keys,
     id: BrokerId,
@@ -48,8 +48,8 @@ pub fn register(
     txn
 }
 
-/// Changes a registration. Its lease and broker epoch stay, its `mod_revision` changes. `read` is the `mod_revision` of the registration that
-/// was read, so an ended registration cannot be restored.
+/// Changes a registration. Its lease and broker epoch stay, its `mod_revision` changes. `read` is the
+/// `mod_revision` of the registration that was read, so an ended registration cannot be restored.
 pub fn change_registration(
     keys: &Keys,
     id: BrokerId,
@@ -63,8 +63,8 @@ pub fn change_registration(
         .put_leased(live, value.encode(), lease)
 }
 
-/// Deletes the registration of a process that is known to be dead, before its lease expires, and its candidacy. The lease itself is not
-/// revoked.
+/// Deletes the registration of a process that is known to be dead, before its lease expires, and its
+/// candidacy. The lease itself is not revoked.
 pub fn end_session(keys: &Keys, entry: ReplicaEntry, image: &ClusterImage) -> GuardedTxn {
     let live = keys.bytes(&Key::BrokerLive(entry.id));
     let txn = GuardedTxn::new(format!("end of the session of broker {}", entry.id))
@@ -88,7 +88,8 @@ pub fn candidacy(keys: &Keys, id: BrokerId, epoch: BrokerEpoch, lease: i64) -> G
         .or_read(candidate)
 }
 
-/// Records a registration as the last one of its broker. `last_revision`: `mod_revision` of the previous record; 0: none.
+/// Records a registration as the last one of its broker. `last_revision`: `mod_revision` of the previous
+/// record; 0: none.
 pub fn as_last_registration(
     txn: GuardedTxn,
     keys: &Keys,

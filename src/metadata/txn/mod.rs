@@ -1,7 +1,8 @@
 //! One guarded transaction: its guards, operations and outcome.
 //!
-//! Every write to etcd is a [`GuardedTxn`]. Its size is checked against etcd's limits before it is sent (rule E11). Its [`TxnOutcome`]
-//! distinguishes a rejection from a lost response. The transactions are defined in [`builders`].
+//! Every write to etcd is a [`GuardedTxn`]. Its size is checked against etcd's limits before it is sent
+//! (rule E11). Its [`TxnOutcome`] distinguishes a rejection from a lost response. The transactions are
+//! defined in [`builders`].
 
 pub mod builders;
 pub mod partition_ref;
@@ -57,8 +58,8 @@ impl Guard {
         }
     }
 
-    /// Whether the guard holds if etcd has `stored` for its key; `None`: the key does not exist. A guard of a prefix must hold for each of
-    /// its keys.
+    /// Whether the guard holds if etcd has `stored` for its key; `None`: the key does not exist. A guard of a
+    /// prefix must hold for each of its keys.
     pub fn holds(&self, stored: Option<&Stored>) -> bool {
         let (created, changed) =
             stored.map_or((0, 0), |stored| (stored.create_revision, stored.mod_revision));

@@ -28,8 +28,9 @@ impl<'i> PartitionRef<'i> {
         Some((topic, topic.partition(self.partition)?))
     }
 
-    /// Creates a change of the record; fields of later versions are kept. `None` if the partition does not exist, or if its record comes from
-    /// a backup of etcd: a change must not make an outdated ISR look current (`replication::restored`).
+    /// Creates a change of the record; fields of later versions are kept. `None` if the partition does not
+    /// exist, or if its record comes from a backup of etcd: a change must not make an outdated ISR look
+    /// current (`replication::restored`).
     pub fn change(
         self,
         preconditions: Vec<Precondition>,

@@ -1,7 +1,8 @@
 //! Packs changes of partition records into as few transactions as etcd's limits allow. No I/O.
 //!
-//! Elections, leadership transfers and ISR changes have the same form (rule E1): a new record, guarded by the `mod_revision` that was read
-//! and by the preconditions of the change. The replication layer decides both; this module only packs them.
+//! Elections, leadership transfers and ISR changes have the same form (rule E1): a new record, guarded by the
+//! `mod_revision` that was read and by the preconditions of the change. The replication layer decides both;
+//! this module only packs them.
 
 use std::collections::BTreeSet;
 
@@ -23,7 +24,8 @@ pub enum Precondition {
     DataIntact(ReplicaEntry),
     /// The broker may have lost data since this epoch.
     DataMaybeLost(ReplicaEntry),
-    /// The registration has not changed, including its flags: the broker is not shutting down (KIP-841, KIP-903).
+    /// The registration has not changed, including its flags: the broker is not shutting down (KIP-841,
+    /// KIP-903).
     RegistrationUnchanged {
         broker: BrokerId,
         /// `mod_revision` of its registration.
@@ -39,8 +41,8 @@ pub enum Precondition {
 }
 
 impl Precondition {
-    /// The broker epoch 0 names no registration, so none has to end. Its compare would fail for as long as the broker is offline, because
-    /// an absent key has the revision 0 too.
+    /// The broker epoch 0 names no registration, so none has to end. Its compare would fail for as long as
+    /// the broker is offline, because an absent key has the revision 0 too.
     const fn always_holds(&self) -> bool {
         matches!(self, Self::BrokerEpochEnded(entry) if entry.epoch.get() == 0)
     }
@@ -70,8 +72,8 @@ pub fn partitions_unchanged(keys: &Keys, topic: TopicId, partitions: &[(i32, Par
 
 /// Packs changes into transactions. Returns the indexes of each transaction's changes, in order.
 ///
-/// Guards that several changes share are counted and sent once. A change that exceeds the limits gets a transaction of its own, which fails
-/// [`GuardedTxn::check`].
+/// Guards that several changes share are counted and sent once. A change that exceeds the limits gets a
+/// transaction of its own, which fails [`GuardedTxn::check`].
 pub fn pack(keys: &Keys, changes: &[PartitionChange]) -> Vec<Vec<usize>> {
     let mut packs: Vec<Vec<usize>> = Vec::new();
     let mut guards: BTreeSet<Guard> = BTreeSet::new();
@@ -102,7 +104,8 @@ pub fn pack(keys: &Keys, changes: &[PartitionChange]) -> Vec<Vec<usize>> {
     packs
 }
 
-/// One transaction of several changes. If it is rejected, it returns the keys that [`has_failed_guard`] needs.
+/// One transaction of several changes. If it is rejected, it returns the keys that [`has_failed_guard`]
+/// needs.
 pub fn change_partitions<'c>(
     keys: &Keys,
     changes: impl IntoIterator<Item = &'c PartitionChange>,

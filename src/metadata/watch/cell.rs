@@ -45,7 +45,8 @@ impl ImageCell {
         *self.last_error.lock() = Some(why);
     }
 
-    /// Both copies change under the channel's lock, so whoever has seen an image in one of them finds no older one in the other.
+    /// Both copies change under the channel's lock, so whoever has seen an image in one of them finds no
+    /// older one in the other.
     pub(super) fn publish(&self, image: Arc<ClusterImage>) {
         // Freeing the old image can take long, so it outlives the lock.
         let _old = self.image();
@@ -55,7 +56,8 @@ impl ImageCell {
         });
     }
 
-    /// Waits until the image has reached `revision`, which etcd has confirmed: a watch that does not deliver it is opened again.
+    /// Waits until the image has reached `revision`, which etcd has confirmed: a watch that does not deliver
+    /// it is opened again.
     pub async fn wait_for_confirmed(&self, revision: i64, timeout: Duration) -> Result<(), MetadataError> {
         self.confirm(revision);
         self.wait_for(revision, timeout).await
@@ -72,8 +74,8 @@ impl ImageCell {
         if tokio::time::timeout(NUDGE_AFTER.min(timeout), &mut reached).await.is_ok() {
             return Ok(());
         }
-        // There may be no event for this cluster at that revision: then only a progress notification shows that it is
-        // reached.
+        // There may be no event for this cluster at that revision: then only a progress notification shows
+        // that it is reached.
         self.nudge.notify_one();
         match tokio::time::timeout(timeout, &mut reached).await {
             Ok(_) => Ok(()),

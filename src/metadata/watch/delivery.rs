@@ -1,5 +1,6 @@
-//! Detects a watch that no longer delivers, for example because its server has stopped applying changes: such a server still keeps
-//! connections open and reports its last revision. A quiet watch looks the same, so etcd is then asked for its revision.
+//! Detects a watch that no longer delivers, for example because its server has stopped applying changes: such
+//! a server still keeps connections open and reports its last revision. A quiet watch looks the same, so etcd
+//! is then asked for its revision.
 
 use std::time::Duration;
 
@@ -17,18 +18,20 @@ use crate::keys::Key;
 const SILENCE_MAX: Duration = Duration::from_secs(3);
 /// How often that time doubles while one watch after the other fails.
 const DOUBLINGS_MAX: u32 = 3;
-/// How long a watch is quiet before etcd is asked for its revision. The read takes the place of the connection's ping.
+/// How long a watch is quiet before etcd is asked for its revision. The read takes the place of the
+/// connection's ping.
 pub(super) const QUIET_MAX: Duration = Duration::from_secs(5);
 
-/// The limit for [`Delivery::is_stuck`]. It grows with the failures, because the missing events may be too many for a slow link.
+/// The limit for [`Delivery::is_stuck`]. It grows with the failures, because the missing events may be too
+/// many for a slow link.
 pub(super) fn silence_limit(response_time: Duration, failures: u32) -> Duration {
     SILENCE_MAX * 2_u32.pow(failures.min(DOUBLINGS_MAX)) + response_time
 }
 
 /// Asks for etcd's revision on the connection of a watch; `None` if etcd refuses to tell.
 ///
-/// Errors: why the connection is dead. A timeout does not show that, because etcd may be slow; the response to a later request on another
-/// connection does.
+/// Errors: why the connection is dead. A timeout does not show that, because etcd may be slow; the response
+/// to a later request on another connection does.
 pub(super) async fn ask_revision(
     context: &EtcdContext,
     connection: &Connection,
@@ -56,9 +59,9 @@ pub(super) async fn ask_revision(
     }
 }
 
-/// Fails if `events` delete keys while etcd serves no request. An etcd that receives no packets, or refuses the brokers' user, expires all
-/// leases and still sends those deletions. No broker could win an election, so this one keeps its roles as in any outage. The next watch
-/// delivers the events again.
+/// Fails if `events` delete keys while etcd serves no request. An etcd that receives no packets, or refuses
+/// the brokers' user, expires all leases and still sends those deletions. No broker could win an election, so
+/// this one keeps its roles as in any outage. The next watch delivers the events again.
 pub(super) async fn confirm_deletions(context: &EtcdContext, events: &[KeyEvent]) -> Result<(), WatchError> {
     let has_deletions = events.iter().any(|event| event.change == Change::Delete);
     if !has_deletions || context.session.check_reachable().is_ok() {

@@ -7,7 +7,8 @@ use crate::etcd::client::Connector;
 use crate::image::apply::{Change, KeyEvent};
 use crate::keys::{Keys, prefix_end};
 
-/// Target size of a page. For each page etcd counts all keys that are left, so a few large pages cost it less than many small ones.
+/// Target size of a page. For each page etcd counts all keys that are left, so a few large pages cost it less
+/// than many small ones.
 const PAGE_BYTES: usize = 4 << 20;
 /// Number of keys in the first page, before the size of entries is known.
 const FIRST_PAGE_KEYS: i64 = 512;
@@ -80,7 +81,8 @@ impl<'c> Pages<'c> {
     }
 }
 
-/// The number of keys for the next page, so that it has about [`PAGE_BYTES`] if the keys are as large as these.
+/// The number of keys for the next page, so that it has about [`PAGE_BYTES`] if the keys are as large as
+/// these.
 fn next_limit(keys: usize, bytes: usize) -> i64 {
     let average = (bytes / keys.max(1)).max(1);
     i64::try_from(PAGE_BYTES / average).unwrap_or(PAGE_KEYS_MAX).clamp(1, PAGE_KEYS_MAX)

@@ -1,7 +1,7 @@
 //! The feed: one full read, then one watch for the whole process, and a new image after every response.
 //!
-//! Watches are hints (rule E7): events are applied in revision order, events that are already applied are ignored, and
-//! every few minutes the keys are compared with etcd ([`revisions`]).
+//! Watches are hints (rule E7): events are applied in revision order, events that are already applied are
+//! ignored, and every few minutes the keys are compared with etcd ([`revisions`]).
 
 pub(super) mod cell;
 mod delivery;
@@ -180,7 +180,8 @@ impl ImageWatcher {
                 }
                 None => present,
             };
-            // This broker may have written to the restored etcd already, at a revision that it has seen before.
+            // This broker may have written to the restored etcd already, at a revision that it has seen
+            // before.
             let snapshot_end = lead.map_or(0, |lead| lead.snapshot_end(revisions.revisions(), 0));
             let signs = RestoreSigns { revision: image.revision, lead, snapshot_end };
             if self.follow_restore(&known, &image, signs).await? {
@@ -212,7 +213,8 @@ impl ImageWatcher {
         while let Some(page) = next {
             revisions.note(&page);
             LastWrite::note(&mut last_write, &self.context.keys, &page);
-            // The page is applied in steps, so that the request for the next page is sent and etcd works on it meanwhile.
+            // The page is applied in steps, so that the request for the next page is sent and etcd works on
+            // it meanwhile.
             let add = async {
                 let mut entries = page.into_iter().peekable();
                 while entries.peek().is_some() {
@@ -238,7 +240,8 @@ impl ImageWatcher {
                 End::Stream(why) => {
                     debug!(%why, "watch ended");
                     self.note_failure(&format!("the watch fails: {why}"));
-                    // Connects to the next endpoint, if there are several. Other calls may have done that already.
+                    // Connects to the next endpoint, if there are several. Other calls may have done that
+                    // already.
                     self.context.connector.failed(generation);
                     // Wakes the supervisor, so that it detects an outage before its next renewal.
                     self.context.session.wake.notify_one();
@@ -266,7 +269,8 @@ impl ImageWatcher {
     async fn follow(&mut self) -> End {
         let start = self.context.cell.image().events_revision + 1;
         match self.context.connector.watch(&self.context.keys, start).await {
-            // The stream may have ended because etcd was restored, and the changes that it lacks now are no events.
+            // The stream may have ended because etcd was restored, and the changes that it lacks now are no
+            // events.
             Ok(watch) => match self.revision_unless_restored().await {
                 Ok(None) => End::Reload("etcd was restored from a backup"),
                 Ok(Some(reached)) => self.consume(watch, start, reached).await,
@@ -284,7 +288,8 @@ impl ImageWatcher {
         let mut delivery = Delivery::after(start - 1);
         let cell = Arc::clone(&self.context.cell);
         let session = Arc::clone(&self.context.session);
-        // The interval counts from the last full read, not from the start of this stream: streams may keep ending early.
+        // The interval counts from the last full read, not from the start of this stream: streams may keep
+        // ending early.
         let mut resync =
             interval_at(self.last_read + self.options.resync_interval, self.options.resync_interval);
         let mut remember = interval_at(tokio::time::Instant::now() + REMEMBER_INTERVAL, REMEMBER_INTERVAL);
@@ -384,7 +389,8 @@ impl ImageWatcher {
         Ok(())
     }
 
-    /// Publishes one new image for one batch of events. Returns false instead if they begin a restore, or delete keys that brokers never delete.
+    /// Publishes one new image for one batch of events. Returns false instead if they begin a restore, or
+    /// delete keys that brokers never delete.
     fn advance(&mut self, events: &[KeyEvent], progress: i64) -> bool {
         let known = self.context.cell.image();
         if events.is_empty() && progress <= known.revision {

@@ -91,7 +91,8 @@ impl Collector {
         if response.created && revision > 0 && revision + 1 < self.start {
             return Err(End::Reload("etcd is behind what this broker has seen"));
         }
-        // The response to the create request contains a revision, but does not imply that all events up to it were sent.
+        // The response to the create request contains a revision, but does not imply that all events up to it
+        // were sent.
         if response.events.is_empty() {
             self.progress = self.progress.max(if response.created { 0 } else { revision });
             return Ok(());

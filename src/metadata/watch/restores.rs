@@ -21,8 +21,8 @@ use crate::restore::last_write::InHistory;
 use crate::txn::TxnOutcome;
 
 impl ImageWatcher {
-    /// Acts on whether `fresh` continues `known`, and writes to etcd what other brokers must know of a restore. Returns whether etcd has to be
-    /// read again.
+    /// Acts on whether `fresh` continues `known`, and writes to etcd what other brokers must know of a
+    /// restore. Returns whether etcd has to be read again.
     ///
     /// Errors: why `fresh` is refused, or the error of a call to etcd.
     pub(super) async fn follow_restore(
@@ -67,7 +67,8 @@ impl ImageWatcher {
                     && matches!(error, MetadataError::ClusterIdMismatch { .. });
                 if may_be_right && self.logged.insert(error.to_string()) {
                     warn!(
-                        "the state of etcd is still refused, because its history cannot be read: if it is the right etcd, restart this broker"
+                        "the state of etcd is still refused, because its history cannot be read: if it is \
+                         the right etcd, restart this broker"
                     );
                 }
                 self.suspect(&error).await;
@@ -76,7 +77,8 @@ impl ImageWatcher {
         }
     }
 
-    /// Changes the cluster's record of `fresh`, unless another broker was first. Returns whether etcd has to be read again.
+    /// Changes the cluster's record of `fresh`, unless another broker was first. Returns whether etcd has to
+    /// be read again.
     async fn mark_restored(
         &self,
         fresh: &ClusterImage,
@@ -93,8 +95,9 @@ impl ImageWatcher {
         self.context.connector.change_cluster(&self.context.keys, next).await
     }
 
-    /// Whether etcd was restored from a backup since the last full read, or since its cluster's record got the lead `stored`. After an earlier
-    /// restore, the lead of the last read may be so low that only the record shows the next one.
+    /// Whether etcd was restored from a backup since the last full read, or since its cluster's record got
+    /// the lead `stored`. After an earlier restore, the lead of the last read may be so low that only the
+    /// record shows the next one.
     pub(super) fn is_restored(&self, lead: Option<IndexAheadOfRevision>, stored: Option<i64>) -> bool {
         lead.zip(self.raft_lead.max(stored)).is_some_and(|(now, then)| now.is_after_restore(then))
     }
@@ -116,8 +119,8 @@ impl ImageWatcher {
         Ok((!is_restored).then_some(revision))
     }
 
-    /// Undoes the harm of the changes that `known` has and the restored metadata lacks, unless the operator has seen it. Returns whether it
-    /// has written to etcd.
+    /// Undoes the harm of the changes that `known` has and the restored metadata lacks, unless the operator
+    /// has seen it. Returns whether it has written to etcd.
     async fn hold_safer_values(
         &self,
         known: &Arc<ClusterImage>,
@@ -133,7 +136,8 @@ impl ImageWatcher {
         }
         self.state_file.update_soon(|state| state.has_refused_rollback = false).await;
 
-        // Brokers that know no more than this one skip the comparison, so they override no value that an operator has confirmed since.
+        // Brokers that know no more than this one skip the comparison, so they override no value that an
+        // operator has confirmed since.
         let compared = |cluster: &ClusterValue| {
             let mut next = cluster.clone();
             next.continues(
@@ -144,7 +148,8 @@ impl ImageWatcher {
         self.context.connector.change_cluster(&self.context.keys, compared).await
     }
 
-    /// Keeps `known` in a file, and writes the safer values of what is `lost`. Returns false if another broker has changed one of the keys.
+    /// Keeps `known` in a file, and writes the safer values of what is `lost`. Returns false if another
+    /// broker has changed one of the keys.
     async fn hold(
         &self,
         known: &Arc<ClusterImage>,
@@ -175,7 +180,8 @@ impl ImageWatcher {
         Ok(true)
     }
 
-    /// Refuses this etcd if it returned an older state too often. Another endpoint is asked next: only one may be wrong.
+    /// Refuses this etcd if it returned an older state too often. Another endpoint is asked next: only one
+    /// may be wrong.
     async fn suspect(&mut self, error: &MetadataError) {
         self.context.connector.reset();
         self.suspicions += 1;

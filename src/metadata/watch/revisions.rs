@@ -1,7 +1,8 @@
 //! The revision of every key as the watch has shown it, and its comparison with etcd (rule E7).
 //!
-//! A key with the right revision has the right value, so the comparison reads no value and builds no image. It reads all keys, not only those
-//! above a revision: etcd visits all of them for that filter too, in one piece, and an etcd that went back differs in older keys.
+//! A key with the right revision has the right value, so the comparison reads no value and builds no image.
+//! It reads all keys, not only those above a revision: etcd visits all of them for that filter too, in one
+//! piece, and an etcd that went back differs in older keys.
 
 use std::collections::HashMap;
 use std::hash::{BuildHasher as _, RandomState};
@@ -58,7 +59,8 @@ pub(super) async fn differences(
     context: &EtcdContext,
     revisions: &Mutex<KeyRevisions>,
 ) -> Result<usize, MetadataError> {
-    // The watch may have lost its last events: then only a progress notification takes `revisions` beyond them.
+    // The watch may have lost its last events: then only a progress notification takes `revisions` beyond
+    // them.
     let (_, present) = context.connector.read(context.keys.bytes(&Key::Cluster)).await?;
     context.cell.wait_for_confirmed(present, CATCH_UP).await?;
     let mut expected = revisions.lock().clone();

@@ -1,5 +1,5 @@
-//! The guards of the watch and the registration, with an embedded etcd. Each test fails without its guard; the simulation has only models
-//! of both.
+//! The guards of the watch and the registration, with an embedded etcd. Each test fails without its guard;
+//! the simulation has only models of both.
 
 use std::future::poll_fn;
 use std::pin::pin;
@@ -94,7 +94,8 @@ impl Fixture {
         self.feed.context.cell.image().brokers.keys().map(|id| id.get()).collect()
     }
 
-    /// Reads all keys, then notes later revisions that etcd does not have: as after its restore from a backup.
+    /// Reads all keys, then notes later revisions that etcd does not have: as after its restore from a
+    /// backup.
     async fn get_ahead_of_etcd(&mut self) {
         self.register_and_leave(true).await.unwrap();
         self.feed.reload().await.unwrap();

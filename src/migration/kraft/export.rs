@@ -1,4 +1,5 @@
-//! Converts ketcd's metadata into a snapshot of Kafka's metadata log, so that Apache Kafka can serve the logs of a ketcd cluster. Pure.
+//! Converts ketcd's metadata into a snapshot of Kafka's metadata log, so that Apache Kafka can serve the logs
+//! of a ketcd cluster. Pure.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;
@@ -77,7 +78,8 @@ pub fn export(backup: &Backup, directories: &Directories, release: Release) -> K
         configuration(entity, &entries, &mut records, &mut differences);
     }
     if image.topic(super::SHARE_STATE_TOPIC).is_some() {
-        let why = "off until `kafka-features upgrade --release-version 4.2`: earlier releases would not start with them";
+        let why = "off until `kafka-features upgrade --release-version 4.2`: earlier releases would not \
+            start with them";
         differences.push(Difference { what: "share groups".to_owned(), why: why.to_owned() });
     }
     let mut ids = 1_u128..;
@@ -103,12 +105,14 @@ pub fn export(backup: &Backup, directories: &Directories, release: Release) -> K
     KafkaSnapshot { name: format!("{offset:020}-{EPOCH:010}.checkpoint"), bytes, differences }
 }
 
-/// Whether a file of the metadata log's directory is a snapshot of [`export`], or an incomplete one. Kafka adds other files when it starts.
+/// Whether a file of the metadata log's directory is a snapshot of [`export`], or an incomplete one. Kafka
+/// adds other files when it starts.
 pub fn is_exported(name: &str) -> bool {
     name.strip_suffix(".tmp").unwrap_or(name).ends_with(&format!("-{EPOCH:010}.checkpoint"))
 }
 
-/// The finalized levels that the release supports. `metadata.version` comes first: it says how to read the rest.
+/// The finalized levels that the release supports. `metadata.version` comes first: it says how to read the
+/// rest.
 fn features(image: &ClusterImage, release: Release) -> Vec<MetadataRecord> {
     let transactions = image.features.get("transaction.version").copied().unwrap_or_default();
     let levels = match release {

@@ -1,7 +1,7 @@
 //! Reads `__cluster_metadata-0`: the newest snapshot, then the records after it.
 //!
-//! A snapshot is a file `<end offset>-<epoch>.checkpoint` of record batches, and so are the segments of the log (KIP-630). Control
-//! batches belong to the quorum and are skipped.
+//! A snapshot is a file `<end offset>-<epoch>.checkpoint` of record batches, and so are the segments of the
+//! log (KIP-630). Control batches belong to the quorum and are skipped.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -23,7 +23,8 @@ const BATCH_BYTES_MAX: usize = 64 << 20;
 pub struct MetadataLog {
     /// The state at its end.
     pub metadata: KafkaMetadata,
-    /// Epoch of its last batch and its end offset. Of several logs of a cluster, the one with the greatest end is the newest.
+    /// Epoch of its last batch and its end offset. Of several logs of a cluster, the one with the greatest
+    /// end is the newest.
     pub end: (i32, i64),
 }
 

@@ -178,7 +178,8 @@ fn change_partition(partition: &mut Partition, change: PartitionChange) {
     partition.partition_epoch += 1;
 }
 
-/// The topic with the state of share groups. ketcd compacts it; Apache Kafka deletes its start, and would lose records by compaction.
+/// The topic with the state of share groups. ketcd compacts it; Apache Kafka deletes its start, and would
+/// lose records by compaction.
 const SHARE_STATE_TOPIC: &str = "__share_group_state";
 
 /// A configuration for the other system, which keeps [`SHARE_STATE_TOPIC`] with the cleanup policy `policy`.

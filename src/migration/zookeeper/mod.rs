@@ -1,4 +1,5 @@
-//! The metadata of Apache Kafka 2.8 to 3.9 in ZooKeeper (`ZkData.scala`), as the model that the metadata log fills too. Pure.
+//! The metadata of Apache Kafka 2.8 to 3.9 in ZooKeeper (`ZkData.scala`), as the model that the metadata log
+//! fills too. Pure.
 
 mod settings;
 #[cfg(test)]
@@ -31,7 +32,8 @@ const REASSIGNMENTS: &str = "/admin/reassign_partitions";
 const MIGRATION: &str = "/migration";
 const BROKERS: &str = "/brokers/ids";
 
-/// The znodes to read, each with the number of levels below it. Brokers come last, so that one that starts meanwhile is noticed.
+/// The znodes to read, each with the number of levels below it. Brokers come last, so that one that starts
+/// meanwhile is noticed.
 pub const SUBTREES: [(&str, usize); 13] = [
     (CLUSTER_ID, 0),
     (CONTROLLER_EPOCH, 0),
@@ -178,7 +180,8 @@ pub fn read(znodes: &Znodes) -> Result<ZooKeeperCluster, Refusal> {
     Ok(ZooKeeperCluster { cluster_id, controller_epoch, metadata, differences })
 }
 
-/// The id of a topic that has none, because `inter.broker.protocol.version` is below 2.8. All parts of an adoption get the same.
+/// The id of a topic that has none, because `inter.broker.protocol.version` is below 2.8. All parts of an
+/// adoption get the same.
 pub fn derived_topic_id(cluster_id: &str, name: &str) -> TopicId {
     TopicId::new(ids::derive_uuid(format!("{cluster_id}/{name}").as_bytes())).unwrap_or(TopicId::ZERO)
 }

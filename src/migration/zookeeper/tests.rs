@@ -37,7 +37,10 @@ fn unfinished_work_and_damage_are_refused_by_name() {
         ("/config/topics/t {", "/config/topics/t"),
         (r#"/config/users/a {"config":{"SCRAM-SHA-256":"salt"}}"#, "SCRAM-SHA-256 is malformed"),
         (
-            r#"/kafka-acl/Topic/t {"acls":[{"principal":"","permissionType":"No","operation":"All","host":""}]}"#,
+            concat!(
+                r#"/kafka-acl/Topic/t {"acls":[{"principal":"","permissionType":"No","operation":"All","#,
+                r#""host":""}]}"#,
+            ),
             "\"No\"",
         ),
     ] {

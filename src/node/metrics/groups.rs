@@ -51,7 +51,8 @@ fn report_coordinator(scrape: &mut Scrape<'_>, prefix: &str, coordinator: &dyn A
         totals.broken as f64,
     );
     let help = format!(
-        "Times that the {name} coordinator had to load a partition again because an append failed; always 0 on a healthy disk"
+        "Times that the {name} coordinator had to load a partition again because an append failed; always 0 \
+         on a healthy disk"
     );
     count("drops", help, totals.dropped as f64);
     let help = format!(

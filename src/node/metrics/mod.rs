@@ -1,4 +1,5 @@
-//! Metrics that are computed from the broker's state at each scrape. Events are counted in [`ketcd_base::telemetry`].
+//! Metrics that are computed from the broker's state at each scrape. Events are counted in
+//! [`ketcd_base::telemetry`].
 
 mod groups;
 mod replication;
@@ -23,7 +24,8 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_broker_topics = topics.len();
         /// Bytes of all logs
         gauge ketcd_log_size_bytes = bytes;
-        /// Idempotent producers, counted in each open log that they wrote to (kafka.server:type=ReplicaManager,name=ProducerIdCount)
+        /// Idempotent producers, counted in each open log that they wrote to
+        /// (kafka.server:type=ReplicaManager,name=ProducerIdCount)
         gauge ketcd_log_producer_states = producers.states;
         /// Memory that the states of producers hold
         gauge ketcd_log_producer_state_bytes = producers.bytes;
@@ -80,7 +82,8 @@ fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_log_strays_bytes = strays.iter().map(|stray| stray.size_bytes).sum::<u64>();
         /// Partitions in which this broker has corrupt records, which it does not serve
         gauge ketcd_log_damaged_partitions = broker.cx.log_dirs.damaged().len();
-        /// Logs that are left to recover after an unclean stop (kafka.log:type=LogManager,name=remainingLogsToRecover)
+        /// Logs that are left to recover after an unclean stop
+        /// (kafka.log:type=LogManager,name=remainingLogsToRecover)
         gauge ketcd_log_remaining_logs_to_recover = broker.cx.recovering_logs.remaining().len();
         /// Free bytes on the disk of a log directory
         gauge ketcd_log_directory_free_bytes each free;
@@ -103,11 +106,13 @@ fn report_metadata(scrape: &mut Scrape<'_>, broker: &Broker) {
         counter ketcd_metadata_outage_seconds = counters.outage_ms as f64 / 1000.0;
         /// The etcd revision of the metadata that this broker uses
         gauge ketcd_metadata_image_revision = broker.image().revision;
-        /// 1 if this broker is the controller (kafka.controller:type=KafkaController,name=ActiveControllerCount)
+        /// 1 if this broker is the controller
+        /// (kafka.controller:type=KafkaController,name=ActiveControllerCount)
         gauge ketcd_controller_active = u8::from(session.is_controller());
         /// Times that this broker had to read all metadata from etcd again after its start
         counter ketcd_metadata_resyncs = counters.resyncs;
-        /// Keys whose value in etcd differed from what the broker had learned from its watch; always 0 with a healthy etcd
+        /// Keys whose value in etcd differed from what the broker had learned from its watch; always 0 with a
+        /// healthy etcd
         counter ketcd_metadata_divergences = counters.divergences;
     }
 }

@@ -1,4 +1,5 @@
-//! Metrics of partitions in a cluster: those that this broker leads, and all of them from the controller's image.
+//! Metrics of partitions in a cluster: those that this broker leads, and all of them from the controller's
+//! image.
 
 use ketcd_base::telemetry::metrics::{Scrape, report};
 use ketcd_broker::Broker;
@@ -69,15 +70,17 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     report! { scrape =>
         /// Partitions that this broker leads (kafka.server:type=ReplicaManager,name=LeaderCount)
         gauge ketcd_replication_leaders = numbers.leaders;
-        /// Partitions that this broker leads with a replica out of sync (kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions)
+        /// Partitions that this broker leads with a replica out of sync
+        /// (kafka.server:type=ReplicaManager,name=UnderReplicatedPartitions)
         gauge ketcd_replication_under_replicated_partitions = numbers.under_replicated;
-        /// Partitions that this broker leads with fewer in-sync replicas than min.insync.replicas: acks=all waits
-        /// (kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount)
+        /// Partitions that this broker leads with fewer in-sync replicas than min.insync.replicas: acks=all
+        /// waits (kafka.server:type=ReplicaManager,name=UnderMinIsrPartitionCount)
         gauge ketcd_replication_under_min_isr_partitions = numbers.under_min_isr;
         /// Partitions that this broker leads with exactly min.insync.replicas in-sync replicas
         /// (kafka.server:type=ReplicaManager,name=AtMinIsrPartitionCount)
         gauge ketcd_replication_at_min_isr_partitions = numbers.at_min_isr;
-        /// Partitions that this broker leads and that are being reassigned (kafka.server:type=ReplicaManager,name=ReassigningPartitions)
+        /// Partitions that this broker leads and that are being reassigned
+        /// (kafka.server:type=ReplicaManager,name=ReassigningPartitions)
         gauge ketcd_replication_reassigning_partitions = numbers.reassigning;
         /// Partitions of the cluster; 0 unless this broker is the controller
         /// (kafka.controller:type=KafkaController,name=GlobalPartitionCount)
@@ -85,12 +88,13 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// Partitions of the cluster without a leader; 0 unless this broker is the controller
         /// (kafka.controller:type=KafkaController,name=OfflinePartitionsCount)
         gauge ketcd_controller_offline_partitions = numbers.offline * of_cluster;
-        /// Partitions of the cluster whose leader is not their preferred replica; 0 unless this broker is the controller
-        /// (kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount)
+        /// Partitions of the cluster whose leader is not their preferred replica; 0 unless this broker is the
+        /// controller (kafka.controller:type=KafkaController,name=PreferredReplicaImbalanceCount)
         gauge ketcd_controller_preferred_replica_imbalance = numbers.not_preferred * of_cluster;
         /// Brokers that are registered (kafka.controller:type=KafkaController,name=ActiveBrokerCount)
         gauge ketcd_controller_live_brokers = image.brokers.len();
-        /// Brokers of the cluster that are offline or fenced (kafka.controller:type=KafkaController,name=FencedBrokerCount)
+        /// Brokers of the cluster that are offline or fenced
+        /// (kafka.controller:type=KafkaController,name=FencedBrokerCount)
         gauge ketcd_controller_fenced_brokers = fenced;
         /// Other brokers that this broker's failure detector watches over an open connection
         gauge ketcd_replication_watched_brokers = broker.elections.watched_brokers();

@@ -1,4 +1,5 @@
-//! Metrics of tiered storage. Only leaders report their partitions, so that the metrics of all brokers can be summed.
+//! Metrics of tiered storage. Only leaders report their partitions, so that the metrics of all brokers can be
+//! summed.
 
 use ketcd_base::telemetry::metrics::{Scrape, report};
 use ketcd_broker::{Broker, tiering};
@@ -25,13 +26,15 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     });
 
     report! { scrape =>
-        /// Bytes of record batches in the bucket (kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes)
+        /// Bytes of record batches in the bucket
+        /// (kafka.server:type=BrokerTopicMetrics,name=RemoteLogSizeBytes)
         gauge ketcd_remote_size_bytes each sums(|tier| tier.remote.map_or(0, |remote| remote.size_bytes));
         /// Bytes that are not in the bucket yet, also those of active segments
         gauge ketcd_remote_uncopied_bytes each sums(|tier| tier.uncopied_bytes);
         /// Age of the oldest record that is not in the bucket yet, by its timestamp
         gauge ketcd_remote_oldest_uncopied_seconds each ages;
-        /// How long the oldest uncopied record has waited on its leader; remote.storage.copy.lag.max.ms is the limit
+        /// How long the oldest uncopied record has waited on its leader; remote.storage.copy.lag.max.ms is
+        /// the limit
         gauge ketcd_remote_copy_lag_seconds each lags;
         /// Memory that downloaded records hold
         gauge ketcd_remote_cache_bytes = storage.cache_bytes();

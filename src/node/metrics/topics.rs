@@ -1,4 +1,5 @@
-//! Metrics of topics and partitions, by name. A series ends when this broker no longer has a replica of the partition.
+//! Metrics of topics and partitions, by name. A series ends when this broker no longer has a replica of the
+//! partition.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -50,11 +51,14 @@ fn report_traffic(scrape: &mut Scrape<'_>, topics: &[Arc<Topic>]) {
     report! { scrape =>
         /// 1 if this broker has too many topics to report each of them
         gauge ketcd_topic_series_cut = u8::from(is_cut);
-        /// Records that producers have written to this broker, by topic (kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec)
+        /// Records that producers have written to this broker, by topic
+        /// (kafka.server:type=BrokerTopicMetrics,name=MessagesInPerSec)
         counter ketcd_topic_produced_records each each(|totals| totals.produced_records);
-        /// Bytes of record batches that producers have written to this broker, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec)
+        /// Bytes of record batches that producers have written to this broker, by topic
+        /// (kafka.server:type=BrokerTopicMetrics,name=BytesInPerSec)
         counter ketcd_topic_produced_bytes each each(|totals| totals.produced_bytes);
-        /// Bytes of record batches that consumers have fetched from this broker, by topic (kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec)
+        /// Bytes of record batches that consumers have fetched from this broker, by topic
+        /// (kafka.server:type=BrokerTopicMetrics,name=BytesOutPerSec)
         counter ketcd_topic_fetched_bytes each each(|totals| totals.fetched_bytes);
     }
 }
@@ -81,14 +85,16 @@ fn report_logs(scrape: &mut Scrape<'_>, held: &[LabelledPartition<'_>]) {
     report! { scrape =>
         /// Bytes of a partition's log on this broker (kafka.log:type=Log,name=Size)
         gauge ketcd_partition_size_bytes each each(|one| one.log().size_bytes() as f64);
-        /// Log start offset of a replica. For a tiered topic, the leader includes the records in the bucket, and followers report 0 (kafka.log:type=Log,name=LogStartOffset)
+        /// Log start offset of a replica. For a tiered topic, the leader includes the records in the bucket,
+        /// and followers report 0 (kafka.log:type=Log,name=LogStartOffset)
         gauge ketcd_partition_start_offset each each(|one| one.start_or_zero().get() as f64);
         /// Log end offset of a replica (kafka.log:type=Log,name=LogEndOffset)
         gauge ketcd_partition_end_offset each each(|one| one.log().log_end_offset().get() as f64);
     }
 }
 
-/// The metric names of kafka_exporter. Only the leader reports them, so that each series exists once per cluster.
+/// The metric names of kafka_exporter. Only the leader reports them, so that each series exists once per
+/// cluster.
 fn report_led(scrape: &mut Scrape<'_>, broker: &Broker, held: &[LabelledPartition<'_>]) {
     let image = broker.image();
     let led = held.iter().filter_map(|one| {

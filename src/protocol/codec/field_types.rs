@@ -292,7 +292,8 @@ impl<K: Wire + Ord, V: Wire + Ord> Wire for Option<BTreeMap<K, BTreeSet<V>>> {
     }
 }
 
-/// At most twice the memory of the remaining bytes, whatever the `count` is. A decoded partition has about twice its size on the wire.
+/// At most twice the memory of the remaining bytes, whatever the `count` is. A decoded partition has about
+/// twice its size on the wire.
 fn capacity_for<T>(count: usize, reader: &Reader<'_>) -> usize {
     count.min(2 * reader.remaining() / size_of::<T>().max(1))
 }

@@ -1,7 +1,9 @@
-//! Describes the fields of messages, in the notation of Kafka's message definitions: `[3+]` means version 3 and later.
+//! Describes the fields of messages, in the notation of Kafka's message definitions: `[3+]` means version 3
+//! and later.
 //!
-//! The table of requests ([`crate::apis`]) uses it for messages of the crate `kafka-protocol`, [`super::message`] for
-//! those that this module reads and writes itself. The guard validates requests with it.
+//! The table of requests ([`crate::apis`]) uses it for messages of the crate `kafka-protocol`,
+//! [`super::message`] for those that this module reads and writes itself. The guard validates requests with
+//! it.
 
 use super::message::Wire;
 
@@ -115,7 +117,8 @@ macro_rules! versions {
     };
 }
 
-/// The fields of a struct: `name[versions]: type`. A `?` after the type allows null, `?[versions]` in some versions only.
+/// The fields of a struct: `name[versions]: type`. A `?` after the type allows null, `?[versions]` in some
+/// versions only.
 macro_rules! fields {
     ($($name:ident $([$($versions:tt)*])?: $kind:tt $(? $([$($nullable:tt)*])?)?),* $(,)?) => {
         const { &[$($crate::codec::fields::Field {
@@ -134,7 +137,8 @@ macro_rules! nullable {
     (? $($versions:tt)*) => { $crate::codec::fields::versions!($($versions)*) };
 }
 
-/// A [`Kind`] by Kafka's name; `[type]` is an array, `{ fields }` a struct, `(Type)` a [`super::message::message`].
+/// A [`Kind`] by Kafka's name; `[type]` is an array, `{ fields }` a struct, `(Type)` a
+/// [`super::message::message`].
 macro_rules! kind {
     (bool) => { $crate::codec::fields::Kind::Fixed(1) };
     (int8) => { $crate::codec::fields::Kind::Fixed(1) };

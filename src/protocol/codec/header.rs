@@ -1,8 +1,8 @@
 //! Request and response headers.
 //!
-//! Request: api key (i16), version (i16), correlation id (i32), client id (nullable string, never compact); flexible
-//! versions add tagged fields. Response: correlation id; flexible versions add tagged fields, except for ApiVersions,
-//! whose response must be readable before the client knows the supported versions (KIP-511).
+//! Request: api key (i16), version (i16), correlation id (i32), client id (nullable string, never compact);
+//! flexible versions add tagged fields. Response: correlation id; flexible versions add tagged fields, except
+//! for ApiVersions, whose response must be readable before the client knows the supported versions (KIP-511).
 
 use bytes::{BufMut, Bytes};
 use kafka_protocol::protocol::StrBytes;
@@ -72,7 +72,8 @@ pub fn parse(frame: &Bytes) -> Result<(RequestHeader, Bytes), FrameError> {
     Ok((RequestHeader { api_key, api_version, correlation_id, client_id }, body))
 }
 
-/// Splits a response frame (without its length prefix) into correlation id and body. `None` if its header is malformed.
+/// Splits a response frame (without its length prefix) into correlation id and body. `None` if its header is
+/// malformed.
 pub fn parse_response(frame: &Bytes, has_tagged_fields: bool) -> Option<(i32, Bytes)> {
     let mut rest = frame.as_ref();
     let correlation_id = i32::from_be_bytes(take(&mut rest)?);

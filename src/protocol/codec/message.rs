@@ -1,9 +1,10 @@
-//! Messages that are read and written without the crate `kafka-protocol`: Produce and Fetch, because the crate would copy
-//! records and allocate a map for each struct; those of which the crate does not have the last version; the records of
-//! groups and what consumers exchange through their group, because the crate does not have them.
+//! Messages that are read and written without the crate `kafka-protocol`: Produce and Fetch, because the
+//! crate would copy records and allocate a map for each struct; those of which the crate does not have the
+//! last version; the records of groups and what consumers exchange through their group, because the crate
+//! does not have them.
 //!
-//! [`message`] declares the fields of a message once, in the order of Kafka's definition. The struct, its decoder, its
-//! encoder and its description for the guard follow from that:
+//! [`message`] declares the fields of a message once, in the order of Kafka's definition. The struct, its
+//! decoder, its encoder and its description for the guard follow from that:
 //!
 //! ```text
 //! message! {
@@ -19,12 +20,14 @@
 //! }
 //! ```
 //!
-//! The brackets contain the versions with the field, and its tag if it is a tagged field. In other versions it has the
-//! default value, and is not written. Tagged fields are written unless they have that value. `[1, 4+, tag 7]` is a tagged
-//! field from version 4 on, and an untagged one in version 1. `[0-7, null 2+]` allows null in some versions only. A field with
-//! `[none]` is in no version: the handler of the message sets it.
+//! The brackets contain the versions with the field, and its tag if it is a tagged field. In other versions
+//! it has the default value, and is not written. Tagged fields are written unless they have that value.
+//! `[1, 4+, tag 7]` is a tagged field from version 4 on, and an untagged one in version 1. `[0-7, null 2+]`
+//! allows null in some versions only. A field with `[none]` is in no version: the handler of the message sets
+//! it.
 //!
-//! `field_types.rs` has the types that fields may have. [`api`] makes a declared request usable like one of the crate.
+//! `field_types.rs` has the types that fields may have. [`api`] makes a declared request usable like one of
+//! the crate.
 
 use bytes::Bytes;
 
@@ -50,7 +53,8 @@ pub trait Wire: Sized {
     fn each_error(&self, _found: &mut dyn FnMut(ErrorCode)) {}
 }
 
-/// The fields that most responses have: error codes, which are counted in the metrics (`AbstractResponse.errorCounts`), and the throttle time.
+/// The fields that most responses have: error codes, which are counted in the metrics
+/// (`AbstractResponse.errorCounts`), and the throttle time.
 pub trait ResponseFields {
     /// Calls `found` with every error code of the response, including 0.
     fn each_error_code(&self, found: &mut dyn FnMut(i16));

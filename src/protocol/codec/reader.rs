@@ -1,5 +1,5 @@
-//! Reads the primitive types of messages, in the compact format of flexible versions (KIP-482) or the non-compact one.
-//! No announced length or count exceeds the bytes that follow it.
+//! Reads the primitive types of messages, in the compact format of flexible versions (KIP-482) or the
+//! non-compact one. No announced length or count exceeds the bytes that follow it.
 
 use bytes::Bytes;
 
@@ -142,8 +142,8 @@ impl<'a> Reader<'a> {
         }
     }
 
-    /// Reads the tagged fields at the end of a struct; other versions have none. `read` gets the tag and the reader at
-    /// its value, and returns the field's name if it has read it, `None` if the tag is unknown.
+    /// Reads the tagged fields at the end of a struct; other versions have none. `read` gets the tag and the
+    /// reader at its value, and returns the field's name if it has read it, `None` if the tag is unknown.
     #[inline]
     pub fn tagged_fields(
         &mut self,

@@ -1,4 +1,5 @@
-//! The error codes and the throttle time in the responses of the crate `kafka-protocol`. Produce and Fetch encode their responses themselves.
+//! The error codes and the throttle time in the responses of the crate `kafka-protocol`. Produce and Fetch
+//! encode their responses themselves.
 
 use kafka_protocol::messages::*;
 

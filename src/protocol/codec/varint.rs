@@ -1,4 +1,5 @@
-//! Variable-length integers of Kafka's records and flexible messages: base 128, least significant group first, zigzag where signed.
+//! Variable-length integers of Kafka's records and flexible messages: base 128, least significant group
+//! first, zigzag where signed.
 
 /// Reads an unsigned varint of at most 32 bits and moves `input` past it.
 ///
@@ -46,7 +47,8 @@ fn take_within(input: &mut &[u8], bytes_max: u32) -> Option<u64> {
     }
 }
 
-/// Returns the number and the bytes after it. With a `&mut` to the slice, the callers could not keep it in registers.
+/// Returns the number and the bytes after it. With a `&mut` to the slice, the callers could not keep it in
+/// registers.
 #[cold]
 fn split_long(input: &[u8], bytes_max: u32) -> Option<(u64, &[u8])> {
     let mut value = 0u64;

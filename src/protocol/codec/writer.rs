@@ -1,4 +1,5 @@
-//! Writes the primitive types of messages, in the compact format of flexible versions (KIP-482) or the non-compact one.
+//! Writes the primitive types of messages, in the compact format of flexible versions (KIP-482) or the
+//! non-compact one.
 
 use bytes::{BufMut, Bytes, BytesMut};
 use smallvec::{SmallVec, smallvec};
@@ -87,8 +88,8 @@ impl Writer {
         }
     }
 
-    /// A string or null. Cut after 32,767 bytes, because clients refuse longer ones. This only affects error messages:
-    /// the guard refuses longer strings in requests.
+    /// A string or null. Cut after 32,767 bytes, because clients refuse longer ones. This only affects error
+    /// messages: the guard refuses longer strings in requests.
     pub fn string(&mut self, text: Option<&str>) {
         let text = text.map(|text| text.get(..text.floor_char_boundary(i16::MAX as usize)).unwrap_or(text));
         if self.flexible {

@@ -1,5 +1,5 @@
-//! The requests for classic groups: JoinGroup v0-9, SyncGroup v0-5, Heartbeat v0-4, LeaveGroup v0-5 and DescribeGroups v0-6. The
-//! group coordinator handles them as they are declared here.
+//! The requests for classic groups: JoinGroup v0-9, SyncGroup v0-5, Heartbeat v0-4, LeaveGroup v0-5 and
+//! DescribeGroups v0-6. The group coordinator handles them as they are declared here.
 
 use std::sync::Arc;
 

@@ -1,5 +1,5 @@
-//! ConsumerGroupHeartbeat v0-1 and ConsumerGroupDescribe v0-1 (KIP-848). The group coordinator handles them as they are
-//! declared here.
+//! ConsumerGroupHeartbeat v0-1 and ConsumerGroupDescribe v0-1 (KIP-848). The group coordinator handles them
+//! as they are declared here.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,5 +1,6 @@
-//! The metadata and assignments that classic consumers exchange through their group: `ConsumerProtocolSubscription`
-//! and `ConsumerProtocolAssignment`, both versions 0 to 3. All versions of the assignment have the same format.
+//! The metadata and assignments that classic consumers exchange through their group:
+//! `ConsumerProtocolSubscription` and `ConsumerProtocolAssignment`, both versions 0 to 3. All versions of the
+//! assignment have the same format.
 
 use std::sync::Arc;
 

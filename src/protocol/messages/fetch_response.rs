@@ -55,13 +55,15 @@ message! {
         pub diverging_epoch: EpochEndOffset [12+, tag 0],
         /// The leader, if this broker is not the leader.
         pub current_leader: CurrentLeader [12+, tag 1],
-        /// ketcd only: for a follower that fetches before it, the offset after the last tombstone or marker that compaction has removed.
+        /// ketcd only: for a follower that fetches before it, the offset after the last tombstone or marker
+        /// that compaction has removed.
         pub removed_end: i64 [12+, tag 10000],
         /// ketcd only: the follower may lack one of those for its records, and must not append these.
         pub has_missed_removals: bool [12+, tag 10001],
         /// ketcd only: for a follower that fetches before it, the offset up to which the log is compacted.
         pub cleaned_end: i64 [12+, tag 10002],
-        /// ketcd only: for a follower that is out of range, the records from this offset to the log start were lost, and not deleted.
+        /// ketcd only: for a follower that is out of range, the records from this offset to the log start
+        /// were lost, and not deleted.
         pub lost_from: i64 [12+, tag 10003] = -1,
     }
 

@@ -1,5 +1,5 @@
-//! The leader's address in Produce v10+ and Fetch v16+ responses, for clients that sent the request to another broker
-//! (KIP-951).
+//! The leader's address in Produce v10+ and Fetch v16+ responses, for clients that sent the request to
+//! another broker (KIP-951).
 
 use kafka_protocol::protocol::StrBytes;
 

@@ -1,6 +1,6 @@
-//! The requests for committed offsets: OffsetCommit v2-10, OffsetFetch v1-10 and OffsetDelete v0 (KIP-496). The group coordinator handles
-//! them as they are declared here, OffsetFetch group by group. The crate `kafka-protocol` does not have v10, which contains topic ids instead of
-//! names.
+//! The requests for committed offsets: OffsetCommit v2-10, OffsetFetch v1-10 and OffsetDelete v0 (KIP-496).
+//! The group coordinator handles them as they are declared here, OffsetFetch group by group. The crate
+//! `kafka-protocol` does not have v10, which contains topic ids instead of names.
 
 use std::sync::Arc;
 
@@ -20,7 +20,8 @@ message! {
         pub member: Arc<str>,
         /// Its instance id.
         pub instance: Option<Arc<str>> [7+],
-        /// How long the offsets are kept, in milliseconds; -1 for the time that the broker's configuration has.
+        /// How long the offsets are kept, in milliseconds; -1 for the time that the broker's configuration
+        /// has.
         pub retention_ms: i64 [2-4] = -1,
         /// The topics. The coordinator gets only those that exist.
         pub topics: Vec<CommitTopic>,
@@ -142,7 +143,8 @@ message! {
         /// An error that applies to the whole request.
         pub error: ErrorCode,
         pub throttle_time_ms: i32,
-        /// The requested partitions, with GROUP_SUBSCRIBED_TO_TOPIC if a member still subscribes to the topic.
+        /// The requested partitions, with GROUP_SUBSCRIBED_TO_TOPIC if a member still subscribes to the
+        /// topic.
         pub topics: PartitionErrors,
     }
 }

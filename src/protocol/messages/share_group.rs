@@ -1,5 +1,5 @@
-//! The requests of share groups to the group coordinator (KIP-932): ShareGroupHeartbeat, ShareGroupDescribe, and the three that describe,
-//! alter and delete start offsets.
+//! The requests of share groups to the group coordinator (KIP-932): ShareGroupHeartbeat, ShareGroupDescribe,
+//! and the three that describe, alter and delete start offsets.
 
 use std::sync::Arc;
 

@@ -1,4 +1,5 @@
-//! The five requests of brokers to a share coordinator. Each names a group and has one [`PartitionRequest`] per partition.
+//! The five requests of brokers to a share coordinator. Each names a group and has one [`PartitionRequest`]
+//! per partition.
 
 use std::sync::Arc;
 
@@ -29,7 +30,8 @@ message! {
     pub struct ReadState {
         pub index: i32,
         pub leader_epoch: i32,
-        /// The stored leader epoch for which the leader has computed `valid_end`. Only ketcd has these two fields.
+        /// The stored leader epoch for which the leader has computed `valid_end`. Only ketcd has these two
+        /// fields.
         pub checked_epoch: i32 [0+, tag 10000] = NOT_CHECKED,
         /// From this offset on, the log does not have the records that were delivered in that epoch.
         pub valid_end: i64 [0+, tag 10001] = i64::MAX,

@@ -1,4 +1,5 @@
-//! Record batches (magic 2): the header of 61 bytes, its checks, and the fields that a broker updates in place.
+//! Record batches (magic 2): the header of 61 bytes, its checks, and the fields that a broker updates in
+//! place.
 //!
 //! Layout, big-endian, from `org.apache.kafka.common.record.DefaultRecordBatch`:
 //!
@@ -114,9 +115,10 @@ macro_rules! header {
 }
 
 header! {
-    /// The header of a record batch. [`BatchHeader::parse`] guarantees that its fields are consistent: magic 2, a length
-    /// of at least the header, `0 <= record_count <= last_offset_delta + 1` (compaction removes records but keeps
-    /// offsets), offsets that do not overflow. -1 means "no producer", "no timestamp" or "no epoch", as in the protocol.
+    /// The header of a record batch. [`BatchHeader::parse`] guarantees that its fields are consistent: magic
+    /// 2, a length of at least the header, `0 <= record_count <= last_offset_delta + 1` (compaction removes
+    /// records but keeps offsets), offsets that do not overflow. -1 means "no producer", "no timestamp" or
+    /// "no epoch", as in the protocol.
     pub struct BatchHeader {
         /// Offset of the first record, >= 0.
         0 base_offset: i64,
@@ -167,9 +169,11 @@ impl BatchHeader {
 
     /// Parses the header at the beginning of `bytes`. Ignores the bytes after it.
     ///
-    /// Errors: [`BatchError`] if there are fewer than 61 bytes or the fields are inconsistent. The CRC is not checked.
+    /// Errors: [`BatchError`] if there are fewer than 61 bytes or the fields are inconsistent. The CRC is not
+    /// checked.
     pub fn parse(bytes: &[u8]) -> Result<Self, BatchError> {
-        // All formats have the magic byte at the same position, and an old message may be shorter than this header.
+        // All formats have the magic byte at the same position, and an old message may be shorter than this
+        // header.
         if let Some(&magic) = bytes.get(16)
             && magic != MAGIC.cast_unsigned()
         {
@@ -206,8 +210,8 @@ impl BatchHeader {
     }
 
     /// Sets the largest timestamp, and the attribute that makes it the timestamp of every record
-    /// (`message.timestamp.type=LogAppendTime`). Updates the CRC without reading the records (`crc_shift`): a wrong CRC
-    /// stays wrong.
+    /// (`message.timestamp.type=LogAppendTime`). Updates the CRC without reading the records (`crc_shift`): a
+    /// wrong CRC stays wrong.
     pub fn set_max_timestamp(&mut self, max_timestamp: i64, log_append_time: bool) {
         let header_crc = |header: &Self| crc32c(header.to_bytes().get(CRC_FROM..).unwrap_or_default());
         let before = header_crc(self);
@@ -303,8 +307,8 @@ pub fn verify_crc(batch: &[u8]) -> Result<(), BatchError> {
     BatchHeader::parse(batch)?.verify_crc(batch)
 }
 
-/// Bytes that should be exactly one batch, as a producer sent them, with their header: it is parsed only once on the way
-/// to the log.
+/// Bytes that should be exactly one batch, as a producer sent them, with their header: it is parsed only once
+/// on the way to the log.
 #[derive(Debug, Clone)]
 pub struct ProducedBatch {
     /// The header, or why there is none.
@@ -318,8 +322,8 @@ impl From<Bytes> for ProducedBatch {
     }
 }
 
-/// Splits `records` into its batches, each as its header and a slice of its bytes (no copy). Ends after the first
-/// error. Does not check CRCs.
+/// Splits `records` into its batches, each as its header and a slice of its bytes (no copy). Ends after the
+/// first error. Does not check CRCs.
 pub fn split(records: &Bytes) -> impl Iterator<Item = Result<(BatchHeader, Bytes), BatchError>> + use<> {
     let mut rest = records.clone();
     std::iter::from_fn(move || {

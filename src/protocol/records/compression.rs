@@ -1,13 +1,13 @@
 //! The four codecs in the formats of Kafka's clients, with limits against hostile input (rule X4).
 //!
 //! - gzip: one or more members.
-//! - snappy: xerial's stream of blocks (as the Java client and this broker write), or one raw block (as librdkafka may
-//!   write).
+//! - snappy: xerial's stream of blocks (as the Java client and this broker write), or one raw block (as
+//!   librdkafka may write).
 //! - lz4: the frame format with independent blocks, as in `KafkaLZ4BlockInputStream`.
 //! - zstd: any level, with a window of at most 128 MiB, as in Kafka's reader.
 //!
-//! Decompression writes to a buffer that grows with the actual output. It stops at `max_bytes` and at [`RATIO_MAX`],
-//! and all threads of the process share one budget ([`set_memory`]).
+//! Decompression writes to a buffer that grows with the actual output. It stops at `max_bytes` and at
+//! [`RATIO_MAX`], and all threads of the process share one budget ([`set_memory`]).
 
 use std::borrow::Cow;
 use std::cell::RefCell;
@@ -24,8 +24,8 @@ use super::{lz4, snappy};
 /// The largest decompressed size of any batch, independent of the topic's configuration (rule X4).
 pub const DECOMPRESSED_BYTES_MAX: usize = 256 << 20;
 
-/// Maximum ratio of output to input, once the output is larger than [`RATIO_FREE_BYTES`]. Records of zeros stay far
-/// below it unless a batch contains tens of megabytes of them.
+/// Maximum ratio of output to input, once the output is larger than [`RATIO_FREE_BYTES`]. Records of zeros
+/// stay far below it unless a batch contains tens of megabytes of them.
 pub const RATIO_MAX: usize = 1024;
 /// The ratio is not checked for output up to this size.
 pub const RATIO_FREE_BYTES: usize = 16 << 20;
@@ -99,8 +99,8 @@ pub enum CompressionError {
     },
 }
 
-/// Compresses `data`. `level` is the value of `compression.gzip.level` or `compression.zstd.level`, limited to the
-/// codec's range; `None` is Kafka's default. LZ4 and snappy have no levels.
+/// Compresses `data`. `level` is the value of `compression.gzip.level` or `compression.zstd.level`, limited
+/// to the codec's range; `None` is Kafka's default. LZ4 and snappy have no levels.
 pub fn compress(codec: Codec, level: Option<i32>, data: &[u8]) -> Vec<u8> {
     match codec {
         Codec::None => data.to_vec(),
@@ -154,8 +154,8 @@ const MEMORY_BYTES_DEFAULT: usize = 1 << 30;
 
 static MEMORY: OnceLock<Arc<MemoryBudget>> = OnceLock::new();
 
-/// Sets the memory limit for all decompressed records of the process. One batch may use half of it. Has an effect only
-/// once, before the first decompression.
+/// Sets the memory limit for all decompressed records of the process. One batch may use half of it. Has an
+/// effect only once, before the first decompression.
 pub fn set_memory(total_bytes: usize) {
     // A second broker in the same process shares the budget.
     let _ = MEMORY.set(Arc::new(MemoryBudget::new(total_bytes, total_bytes / 2)));
@@ -168,8 +168,8 @@ pub fn memory() -> &'static Arc<MemoryBudget> {
 
 /// Decompresses the records of a batch. For [`Codec::None`] it returns the input without a copy.
 ///
-/// For output beyond [`UNCOUNTED_BYTES`] it blocks the thread while the budget of the process is exhausted. Call it
-/// from a thread that may block, or with a `max_bytes` of at most [`UNCOUNTED_BYTES`].
+/// For output beyond [`UNCOUNTED_BYTES`] it blocks the thread while the budget of the process is exhausted.
+/// Call it from a thread that may block, or with a `max_bytes` of at most [`UNCOUNTED_BYTES`].
 ///
 /// Errors: [`CompressionError::TooLarge`] as soon as the output exceeds `max_bytes`, the ratio or the budget;
 /// [`CompressionError::Malformed`] for invalid or truncated data.
@@ -194,8 +194,9 @@ pub(crate) fn decompress_within<'a>(
     Ok(Decompressed { bytes: Cow::Owned(output), _memory: Some(memory) })
 }
 
-/// As [`decompress`], into a buffer that is cleared first. It may grow to `max_bytes`; after an error its content is
-/// undefined. The returned value holds its part of `budget`: drop it when the content is no longer needed.
+/// As [`decompress`], into a buffer that is cleared first. It may grow to `max_bytes`; after an error its
+/// content is undefined. The returned value holds its part of `budget`: drop it when the content is no longer
+/// needed.
 pub fn decompress_into(
     budget: &Arc<MemoryBudget>,
     codec: Codec,
@@ -287,8 +288,8 @@ impl OutputLimit {
         CompressionError::Malformed { codec: self.codec, reason: reason.to_string() }
     }
 
-    /// Reserves space in `output` for `more` bytes, at most one byte beyond the limit. Blocks while the budget is
-    /// exhausted.
+    /// Reserves space in `output` for `more` bytes, at most one byte beyond the limit. Blocks while the
+    /// budget is exhausted.
     pub(super) fn make_room(&mut self, output: &mut Vec<u8>, more: usize) {
         let needed = output.len() + more;
         let capacity = output.capacity();

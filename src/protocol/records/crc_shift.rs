@@ -1,7 +1,8 @@
 //! Updates the CRC-32C of a message whose beginning changed, without reading the rest.
 //!
-//! A CRC is linear: with `A` and `A'` of equal length, `crc(A'B) = crc(AB) ^ shift(crc(A) ^ crc(A'), len(B))`, where `shift`
-//! multiplies by `x^(8 len(B))` modulo the polynomial. The powers `x^(2^k)` are computed at compile time.
+//! A CRC is linear: with `A` and `A'` of equal length,
+//! `crc(A'B) = crc(AB) ^ shift(crc(A) ^ crc(A'), len(B))`, where `shift` multiplies by `x^(8 len(B))` modulo
+//! the polynomial. The powers `x^(2^k)` are computed at compile time.
 //!
 //! The crate `crc-fast` has a function for this too, but it squares matrices in every call.
 
@@ -11,8 +12,8 @@ const POLYNOMIAL: u32 = 0x82f6_3b78;
 /// `x^(2^k)` for every `k` that a length in bits of less than 2^40 can have.
 const POWERS: [u32; 40] = powers();
 
-/// The new CRC of a message whose first part changed from CRC `before` to CRC `after`, followed by `rest_bytes`
-/// unchanged bytes.
+/// The new CRC of a message whose first part changed from CRC `before` to CRC `after`, followed by
+/// `rest_bytes` unchanged bytes.
 ///
 /// # Cost
 /// About 0.5 us for any length.

@@ -1,7 +1,9 @@
-//! Converts the message formats 0 and 1, which Kafka could write up to version 3.9, into record batches. Only an adoption meets them.
+//! Converts the message formats 0 and 1, which Kafka could write up to version 3.9, into record batches. Only
+//! an adoption meets them.
 //!
-//! A message (`LegacyRecord`): offset (i64), size (i32), CRC-32 of the rest, magic, attributes, a timestamp in format 1, key and value (i32
-//! length, -1 is null). The value of a compressed message is a sequence of messages, and its offset is that of the last one.
+//! A message (`LegacyRecord`): offset (i64), size (i32), CRC-32 of the rest, magic, attributes, a timestamp
+//! in format 1, key and value (i32 length, -1 is null). The value of a compressed message is a sequence of
+//! messages, and its offset is that of the last one.
 
 use bytes::{Buf as _, Bytes};
 

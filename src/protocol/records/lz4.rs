@@ -1,7 +1,7 @@
 //! LZ4's frame format as used by Kafka's Java client (`KafkaLZ4BlockInputStream`).
 //!
-//! A frame: magic, flags, block size code, optional content size (8 bytes), header checksum; blocks (u32 length, bytes, optional
-//! checksum); an end mark of zero, optional content checksum. All little-endian.
+//! A frame: magic, flags, block size code, optional content size (8 bytes), header checksum; blocks (u32
+//! length, bytes, optional checksum); an end mark of zero, optional content checksum. All little-endian.
 
 use std::io::Write as _;
 
@@ -18,7 +18,8 @@ const CONTENT_SIZE: u8 = 0x08;
 const CONTENT_CHECKSUM: u8 = 0x04;
 /// The highest bit of a block's length: the block is not compressed.
 const STORED: u32 = 1 << 31;
-/// The header that the Java client and librdkafka write: independent blocks of at most 64 KiB, without checksums.
+/// The header that the Java client and librdkafka write: independent blocks of at most 64 KiB, without
+/// checksums.
 const USUAL_HEADER: [u8; 7] = [0x04, 0x22, 0x4d, 0x18, 0x60, 0x40, 0x82];
 const USUAL_BLOCK_BYTES: usize = 64 << 10;
 /// Most blocks expand by less than this factor.
@@ -46,7 +47,8 @@ pub(crate) fn decompress(
     bound.read(FrameDecoder::new(frame), output)
 }
 
-/// The frame with a right header checksum. In message format 0, Kafka's checksum also covers the magic number (KIP-57).
+/// The frame with a right header checksum. In message format 0, Kafka's checksum also covers the magic number
+/// (KIP-57).
 pub(super) fn with_header_checksum(frame: &[u8]) -> Vec<u8> {
     let has_size = frame.get(MAGIC.len()).is_some_and(|flags| flags & CONTENT_SIZE != 0);
     let end = MAGIC.len() + if has_size { 10 } else { 2 };
@@ -67,8 +69,9 @@ fn only_block(frame: &[u8]) -> Option<&[u8]> {
     (usize::try_from(u32::from_le_bytes(*length)) == Ok(block.len())).then_some(block)
 }
 
-/// The crate's frame decoder allocates and fills 64 KiB for each frame, which costs more than a batch of a few records. Returns `false`
-/// if the block is larger than expected or malformed: that decoder then reads it.
+/// The crate's frame decoder allocates and fills 64 KiB for each frame, which costs more than a batch of a
+/// few records. Returns `false` if the block is larger than expected or malformed: that decoder then reads
+/// it.
 fn append_small_block(block: &[u8], bound: &mut OutputLimit, output: &mut Vec<u8>) -> bool {
     let from = output.len();
     let room = block.len().saturating_mul(USUAL_RATIO);
@@ -83,8 +86,9 @@ fn append_small_block(block: &[u8], bound: &mut OutputLimit, output: &mut Vec<u8
     written.is_ok()
 }
 
-/// The first frame in `data`, checked to be complete, because the crate accepts a missing end mark. Refuses frames
-/// that Kafka's reader refuses and the crate would accept: other formats and versions, and dependent blocks.
+/// The first frame in `data`, checked to be complete, because the crate accepts a missing end mark. Refuses
+/// frames that Kafka's reader refuses and the crate would accept: other formats and versions, and dependent
+/// blocks.
 fn one_frame(data: &[u8]) -> Result<&[u8], &'static str> {
     const TRUNCATED: &str = "truncated frame";
     let (magic, rest) = data.split_first_chunk::<4>().ok_or(TRUNCATED)?;

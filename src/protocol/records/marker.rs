@@ -45,8 +45,9 @@ pub struct EndMarker {
 }
 
 impl EndMarker {
-    /// Reads the record of a control batch from the bytes after its header. They may be compressed: Apache Kafka compresses markers too,
-    /// if the topic has a codec. `None` if the batch does not end a transaction, or compaction removed the record.
+    /// Reads the record of a control batch from the bytes after its header. They may be compressed: Apache
+    /// Kafka compresses markers too, if the topic has a codec. `None` if the batch does not end a
+    /// transaction, or compaction removed the record.
     pub fn read(header: &BatchHeader, body: &[u8]) -> Option<Self> {
         if header.record_count == 0 {
             return None;

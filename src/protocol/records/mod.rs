@@ -1,8 +1,8 @@
 //! Iterates over the records of one uncompressed batch without copying.
 //!
-//! A record, from `org.apache.kafka.common.record.DefaultRecord`: length (varint), attributes (i8), timestamp delta (varlong), offset
-//! delta (varint), key and value (varint length, -1 is null), headers (varint count, then key and value each). All varints are
-//! zigzag. Header keys may repeat, and their order is kept.
+//! A record, from `org.apache.kafka.common.record.DefaultRecord`: length (varint), attributes (i8), timestamp
+//! delta (varlong), offset delta (varint), key and value (varint length, -1 is null), headers (varint count,
+//! then key and value each). All varints are zigzag. Header keys may repeat, and their order is kept.
 
 pub mod batch;
 mod batch_builder;
@@ -118,8 +118,8 @@ pub struct HeaderView<'a> {
 
 /// Iterates over the `count` records in `records`, the uncompressed part of a batch after its header.
 ///
-/// Each record is validated completely (lengths, headers, size) when it is reached. Bytes after the last record cause
-/// a final error item. Ends after the first error.
+/// Each record is validated completely (lengths, headers, size) when it is reached. Bytes after the last
+/// record cause a final error item. Ends after the first error.
 pub fn walk(records: &[u8], count: i32) -> Records<'_> {
     Records { rest: records, index: 0, count, ended: false }
 }
@@ -174,8 +174,8 @@ pub struct Summary {
     pub has_null_key: bool,
 }
 
-/// Validates the records of a producer's batch like Kafka's `LogValidator`: each must be well formed, and its offset
-/// delta must equal its index.
+/// Validates the records of a producer's batch like Kafka's `LogValidator`: each must be well formed, and its
+/// offset delta must equal its index.
 ///
 /// `records` is uncompressed.
 pub fn validate(header: &BatchHeader, records: &[u8]) -> Result<Summary, RecordError> {

@@ -1,4 +1,5 @@
-//! Reads the batches of a segment file, one after another, without a log: for tools, and for Kafka's metadata log.
+//! Reads the batches of a segment file, one after another, without a log: for tools, and for Kafka's metadata
+//! log.
 
 use std::io;
 use std::path::Path;
@@ -45,8 +46,8 @@ pub enum SegmentError {
     },
 }
 
-/// Reads the batches of a segment file in order. Ends at the end of the file, at the zeros of its preallocated space, or after an
-/// error.
+/// Reads the batches of a segment file in order. Ends at the end of the file, at the zeros of its
+/// preallocated space, or after an error.
 #[derive(Debug)]
 pub struct SegmentReader {
     file: FileReader,

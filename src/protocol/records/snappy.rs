@@ -1,8 +1,8 @@
 //! Snappy in the format of xerial's `SnappyOutputStream`, which Kafka uses, and as one raw block.
 //!
-//! Framed: magic of 8 bytes, version and compatible version (i32 each), then blocks: an i32 length and that many bytes
-//! of raw snappy. A raw block starts with its uncompressed length as a varint, so the limit is checked before memory
-//! is allocated.
+//! Framed: magic of 8 bytes, version and compatible version (i32 each), then blocks: an i32 length and that
+//! many bytes of raw snappy. A raw block starts with its uncompressed length as a varint, so the limit is
+//! checked before memory is allocated.
 
 use super::compression::{CompressionError, OutputLimit};
 

@@ -1,4 +1,5 @@
-//! Compares the batch header with the output of the crate, and tests its checks and the fields updated in place.
+//! Compares the batch header with the output of the crate, and tests its checks and the fields updated in
+//! place.
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::records::{Compression, Record, RecordBatchEncoder, RecordEncodeOptions, TimestampType};

@@ -13,8 +13,8 @@ use crate::messages::fetch_response::{
     NodeEndpoint,
 };
 
-/// The same response in the crate's types, without fields that `version` does not have (the crate refuses to encode
-/// them).
+/// The same response in the crate's types, without fields that `version` does not have (the crate refuses to
+/// encode them).
 fn to_crate_type(ours: &FetchResponse, version: i16) -> TheirResponse {
     let topics = ours.topics.iter().map(|topic| {
         let partitions = topic.partitions.iter().map(|partition| {

@@ -1,4 +1,5 @@
-//! Tests the Fetch request encoder with the crate's decoder and our own, for every version and random content.
+//! Tests the Fetch request encoder with the crate's decoder and our own, for every version and random
+//! content.
 
 use bytes::{Buf, Bytes};
 use kafka_protocol::messages::{FetchRequest as TheirRequest, RequestHeader};

@@ -1,4 +1,5 @@
-//! Frames and batches written by Apache Kafka's own serialisers (`tests/fixtures/golden/kafka-4.3.1/Golden.java`).
+//! Frames and batches written by Apache Kafka's own serialisers
+//! (`tests/fixtures/golden/kafka-4.3.1/Golden.java`).
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::protocol::{Decodable, Encodable};

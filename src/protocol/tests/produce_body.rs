@@ -1,5 +1,5 @@
-//! Compares the Produce response with the output of the crate's encoder, for every version and random content.
-//! (`tests/request_guard` compares the requests, which it generates from the guard's table.)
+//! Compares the Produce response with the output of the crate's encoder, for every version and random
+//! content. (`tests/request_guard` compares the requests, which it generates from the guard's table.)
 
 use bytes::{Bytes, BytesMut};
 use kafka_protocol::messages::produce_response as theirs;

@@ -51,7 +51,8 @@ impl Encoding {
         Ok(Self { key: key.encoder(registry, topic, Role::Key).await?, value })
     }
 
-    /// A null stays null. A header that names a schema is removed, because deserializers would prefer it to the new prefix.
+    /// A null stays null. A header that names a schema is removed, because deserializers would prefer it to
+    /// the new prefix.
     pub(super) async fn encode(&self, mut line: Line) -> Outcome<Line> {
         for (role, encoder, bytes, json) in [
             (Role::Key, self.key.as_ref(), &mut line.key, line.key_json.take()),

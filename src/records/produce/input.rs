@@ -1,4 +1,5 @@
-//! The records in the input of `ketcd topic produce`: lines of text, or of JSON as `ketcd topic consume -o json` prints them.
+//! The records in the input of `ketcd topic produce`: lines of text, or of JSON as
+//! `ketcd topic consume -o json` prints them.
 
 use std::collections::BTreeMap;
 use std::io::{BufReader, Read};
@@ -134,12 +135,14 @@ impl LineFormat {
         let Some(warn) = self.warn else { return };
         if self.is_typed && line.len() == TERMINAL_LINE_BYTES_MAX {
             warn(&format!(
-                "the terminal has probably cut line {number} at {TERMINAL_LINE_BYTES_MAX} bytes; send a long record from a file: --whole -f FILE"
+                "the terminal has probably cut line {number} at {TERMINAL_LINE_BYTES_MAX} bytes; send a long \
+                 record from a file: --whole -f FILE"
             ));
         }
         if number == 1 && !self.is_whole && !self.is_json && begins_document(line) {
             warn(
-                "the input looks like a document of several lines, but each line becomes a record; --whole sends it as one record",
+                "the input looks like a document of several lines, but each line becomes a record; --whole \
+                 sends it as one record",
             );
         }
     }
@@ -175,7 +178,8 @@ fn begins_document(line: &[u8]) -> bool {
     is_open_json || (line.starts_with(b"<?xml") && line.ends_with(b"?>"))
 }
 
-/// The record that is the whole input. Its value has exactly the bytes of the input, unless the input is JSON that describes a record.
+/// The record that is the whole input. Its value has exactly the bytes of the input, unless the input is JSON
+/// that describes a record.
 fn read_whole(input: impl Read, format: &LineFormat) -> Outcome<Line> {
     let mut bytes = Vec::new();
     input.take(WHOLE_BYTES_MAX + 1).read_to_end(&mut bytes).map_err(unreadable)?;
@@ -198,7 +202,8 @@ fn unreadable(error: std::io::Error) -> Error {
 /// The number of a line in the input, with its record or with what is wrong.
 pub type Numbered = (u64, Outcome<Line>);
 
-/// Sends all lines to the sender, up to the first invalid one. If lines have keys, empty lines at the end of the input are no records.
+/// Sends all lines to the sender, up to the first invalid one. If lines have keys, empty lines at the end of
+/// the input are no records.
 pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbered>) {
     if cut.is_whole {
         return drop(lines.blocking_send((1, read_whole(input, cut))));
@@ -210,7 +215,10 @@ pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbe
     };
 
     let help = if cut.is_json {
-        r#"each line is one record: {"key": "k", "value": "v"}; with --whole, the record may have several lines"#
+        concat!(
+            r#"each line is one record: {"key": "k", "value": "v"}; with --whole,"#,
+            r#" the record may have several lines"#,
+        )
     } else {
         "-k names the separator; --key gives all records one key"
     };

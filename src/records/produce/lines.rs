@@ -4,8 +4,8 @@ use std::io::{self, BufRead, Read as _};
 
 use encoding_rs::{Encoding, UTF_8, UTF_16BE, UTF_16LE};
 
-/// Lines without their end, which is `\n` or `\r\n` as for Kafka's console producer. Their bytes are unchanged, except that UTF-16 becomes
-/// UTF-8 and a byte order mark is not part of the first line.
+/// Lines without their end, which is `\n` or `\r\n` as for Kafka's console producer. Their bytes are
+/// unchanged, except that UTF-16 becomes UTF-8 and a byte order mark is not part of the first line.
 pub(super) struct Lines<R> {
     input: R,
     /// UTF-16 only if a byte order mark says so.
@@ -57,7 +57,8 @@ impl<R: BufRead> Iterator for Lines<R> {
     }
 }
 
-/// A whole text in UTF-8 and without a byte order mark. Bytes without such a mark, or that contradict it, stay as they are.
+/// A whole text in UTF-8 and without a byte order mark. Bytes without such a mark, or that contradict it,
+/// stay as they are.
 pub(super) fn as_utf_8(bytes: Vec<u8>) -> Vec<u8> {
     let text = Encoding::for_bom(&bytes).and_then(|(encoding, mark_bytes)| {
         let text = encoding.decode_without_bom_handling_and_without_replacement(bytes.get(mark_bytes..)?)?;

@@ -1,5 +1,5 @@
-//! Turns lines into record batches. A separate thread reads lines. All waiting lines are sent together, one batch
-//! for each partition and request, so that typed lines are sent immediately and files are sent fast.
+//! Turns lines into record batches. A separate thread reads lines. All waiting lines are sent together, one
+//! batch for each partition and request, so that typed lines are sent immediately and files are sent fast.
 
 pub mod encoding;
 pub mod input;

@@ -1,4 +1,5 @@
-//! Finds out from its newest records whether a topic has schemas. Its subjects may have any name, or be in an unknown registry.
+//! Finds out from its newest records whether a topic has schemas. Its subjects may have any name, or be in an
+//! unknown registry.
 
 use futures_util::future::LocalBoxFuture;
 use ketcd_admin::client::start::Start;
@@ -8,7 +9,8 @@ use ketcd_schemas::Role;
 use crate::format::RecordView;
 use crate::reading::{Sink, TopicReader};
 
-/// The offsets that are read of each partition. The last ones may be tombstones and the markers of transactions.
+/// The offsets that are read of each partition. The last ones may be tombstones and the markers of
+/// transactions.
 const OFFSETS: i64 = 8;
 
 /// What cannot be read counts as without a schema, so that a user who may only write can do that.

@@ -2,8 +2,8 @@
 
 use ketcd_base::types::random;
 
-/// Chooses partitions. A record with a key goes to the partition of its hash; records without a key stay on one partition until the batch
-/// is sent.
+/// Chooses partitions. A record with a key goes to the partition of its hash; records without a key stay on
+/// one partition until the batch is sent.
 #[derive(Debug)]
 pub struct Partitioner {
     partitions: i32,
@@ -32,7 +32,8 @@ impl Partitioner {
     }
 }
 
-/// The partition of a key (`BuiltInPartitioner.partitionForKey`): the sign bit of the hash is masked, not negated.
+/// The partition of a key (`BuiltInPartitioner.partitionForKey`): the sign bit of the hash is masked, not
+/// negated.
 pub fn for_key(key: &[u8], partitions: i32) -> i32 {
     let positive = murmur2(key) & 0x7fff_ffff;
     i32::try_from(positive % u32::try_from(partitions.max(1)).unwrap_or(1)).unwrap_or(0)

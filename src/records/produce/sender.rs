@@ -9,7 +9,8 @@ use ketcd_admin::client::{by_leader, no_leader};
 use ketcd_admin::prelude::*;
 use ketcd_protocol::records::BatchBuilder;
 
-/// Records written to one partition; the offsets are those of the first and last record of this run (none with acks=0).
+/// Records written to one partition; the offsets are those of the first and last record of this run (none
+/// with acks=0).
 #[derive(Debug, Clone, Serialize)]
 pub struct Written {
     pub partition: i32,
@@ -37,7 +38,8 @@ pub struct Sender {
 }
 
 impl Sender {
-    /// Finds the topic (a broker with automatic topic creation may create it now), and with `idempotent` requests a producer id.
+    /// Finds the topic (a broker with automatic topic creation may create it now), and with `idempotent`
+    /// requests a producer id.
     pub async fn open(mut cluster: Cluster, name: &str, acks: Acks, idempotent: bool) -> Outcome<Self> {
         let topic = find_or_create(&mut cluster, name).await?;
         let producer = if idempotent { Some(producer_id(&mut cluster).await?) } else { None };
@@ -60,7 +62,8 @@ impl Sender {
         self.written.values().cloned().collect()
     }
 
-    /// Sends one batch to each partition and waits until all are acknowledged. If a broker refuses one, the others are written.
+    /// Sends one batch to each partition and waits until all are acknowledged. If a broker refuses one, the
+    /// others are written.
     pub async fn send(&mut self, batches: BTreeMap<i32, BatchBuilder>) -> Outcome {
         let mut left: BTreeMap<i32, EncodedBatch> = batches
             .into_iter()

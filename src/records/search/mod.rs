@@ -20,12 +20,14 @@ use self::page::Page;
 use crate::format::RecordView;
 use crate::reading::{Sink, TopicReader};
 
-/// The most records of a response, and their size as JSON. A single record may have this size before it becomes JSON.
+/// The most records of a response, and their size as JSON. A single record may have this size before it
+/// becomes JSON.
 pub const RECORDS_MAX: usize = 100;
 pub const BYTES_MAX: usize = 2 << 20;
 /// No more windows are begun after this time.
 const TIME_MAX: Duration = Duration::from_millis(500);
-/// The offsets in the first window of a partition, which doubles, and the most in the windows of all partitions together.
+/// The offsets in the first window of a partition, which doubles, and the most in the windows of all
+/// partitions together.
 const WINDOW_MIN: i64 = 8;
 const WINDOWS_MAX: i64 = 100_000;
 
@@ -40,7 +42,8 @@ pub struct Finder {
 }
 
 impl Finder {
-    /// Reads windows until the page is complete or the time is over. They grow, since a record may have a few bytes or a megabyte.
+    /// Reads windows until the page is complete or the time is over. They grow, since a record may have a few
+    /// bytes or a megabyte.
     pub fn fill<'a>(
         mut self,
         cluster: &'a mut Cluster,

@@ -1,7 +1,9 @@
-//! Merges the records of all partitions into one page, in the order of time. It is pure: the caller reads the windows that it asks for.
+//! Merges the records of all partitions into one page, in the order of time. It is pure: the caller reads the
+//! windows that it asks for.
 //!
-//! A partition keeps its own order, so that an offset for each says where the next page begins. So a record counts as at least as new as
-//! those before it in its partition. To go back in time, timestamps and offsets are negated, and everything else stays the same.
+//! A partition keeps its own order, so that an offset for each says where the next page begins. So a record
+//! counts as at least as new as those before it in its partition. To go back in time, timestamps and offsets
+//! are negated, and everything else stays the same.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -81,7 +83,8 @@ impl<T> Page<T> {
         })
     }
 
-    /// Notes a record of a window, in the order of its offsets. Returns its rank, unless it is certain to have no room.
+    /// Notes a record of a window, in the order of its offsets. Returns its rank, unless it is certain to
+    /// have no room.
     pub fn rank(&mut self, partition: i32, offset: i64, timestamp: Millis) -> Option<Rank> {
         let sign = self.direction as i64;
         let cursor = self.cursors.get_mut(&partition)?;

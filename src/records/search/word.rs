@@ -1,4 +1,5 @@
-//! Finds a word in bytes as a person reads them: with the escapes of JSON resolved, and with integers as numbers.
+//! Finds a word in bytes as a person reads them: with the escapes of JSON resolved, and with integers as
+//! numbers.
 
 use std::borrow::Cow;
 

@@ -69,7 +69,8 @@ pub fn dump(path: &Path, DumpOptions { records, json }: DumpOptions, out: &mut S
     }
 }
 
-/// Prints the records of a segment that are outside of transactions, or committed. Fails at its end if it cannot tell that of a batch.
+/// Prints the records of a segment that are outside of transactions, or committed. Fails at its end if it
+/// cannot tell that of a batch.
 pub fn dump_committed(path: &Path, markers: &Markers, json: bool, out: &mut Stdout) -> Outcome {
     let mut outcome = Ok(());
     for_each_batch(path, |placed| {
@@ -135,7 +136,8 @@ fn segment(path: &Path, with_records: bool, json: bool, out: &mut Stdout) -> Out
     outcome
 }
 
-/// The dump goes on, because the batches after a damaged one may be the last copy of their records. Only a closed output ends it.
+/// The dump goes on, because the batches after a damaged one may be the last copy of their records. Only a
+/// closed output ends it.
 fn keep_first_error(outcome: &mut Outcome, next: Outcome) -> Outcome {
     if next.as_ref().is_err_and(|error| error.kind == ErrorKind::OutputClosed) {
         return next;

@@ -1,4 +1,5 @@
-//! The entries of `.index` and `.timeindex` files as commands show them: unchecked, and with absolute offsets.
+//! The entries of `.index` and `.timeindex` files as commands show them: unchecked, and with absolute
+//! offsets.
 
 use std::io;
 use std::path::Path;
@@ -43,8 +44,8 @@ pub fn times(path: &Path, base_offset: i64) -> io::Result<Vec<TimeEntry>> {
     Ok(entries(path)?.iter().map(index::time_entry).map(absolute).collect())
 }
 
-/// The entries of a file; none if it does not exist. The file is preallocated with zeros. A real entry of zeros (first offset, first byte)
-/// carries no information anyway.
+/// The entries of a file; none if it does not exist. The file is preallocated with zeros. A real entry of
+/// zeros (first offset, first byte) carries no information anyway.
 fn entries<const BYTES: usize>(path: &Path) -> io::Result<Vec<[u8; BYTES]>> {
     let bytes = match read::small(path, INDEX_BYTES_MAX) {
         Err(error) if error.kind() == io::ErrorKind::NotFound => Vec::new(),

@@ -18,12 +18,14 @@ pub struct Markers {
     lost: BTreeSet<i64>,
     /// The offset after the last intact batch.
     end: i64,
-    /// No checksum covers the base offset of a batch. With a wrong one, a marker would end another transaction.
+    /// No checksum covers the base offset of a batch. With a wrong one, a marker would end another
+    /// transaction.
     has_wrong_order: bool,
 }
 
 impl Markers {
-    /// Fails if the files are not the segments of one partition, or their offsets go back. The dump reports other damage.
+    /// Fails if the files are not the segments of one partition, or their offsets go back. The dump reports
+    /// other damage.
     pub fn read(segments: &[PathBuf]) -> Outcome<Self> {
         check_one_partition(segments)?;
 

@@ -10,7 +10,8 @@ use std::path::Path;
 use ketcd_admin::prelude::*;
 use ketcd_protocol::records::segment_reader::{SegmentBatch, SegmentReader};
 
-/// Visits the batches of a segment, and returns the size of its preallocated space. Fails if damage keeps it from reading all.
+/// Visits the batches of a segment, and returns the size of its preallocated space. Fails if damage keeps it
+/// from reading all.
 fn for_each_batch(path: &Path, mut visit: impl FnMut(&SegmentBatch) -> Outcome) -> Outcome<u64> {
     let mut reader = SegmentReader::open(path)?;
     for batch in reader.by_ref() {

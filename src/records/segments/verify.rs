@@ -1,4 +1,5 @@
-//! Checks every batch of a segment (CRC, order of offsets, order of epochs, records), and every index entry against it.
+//! Checks every batch of a segment (CRC, order of offsets, order of epochs, records), and every index entry
+//! against it.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -124,8 +125,9 @@ pub fn walk_records(placed: &SegmentBatch) -> Result<(), String> {
         .try_for_each(|record| record.map(|_| ()).map_err(|error| error.to_string()))
 }
 
-/// An index entry must point to the start of a batch whose base offset is not above the entry's offset. A time index entry must not claim
-/// a smaller timestamp than the batches up to its offset have. A missing index is no problem: brokers rebuild it.
+/// An index entry must point to the start of a batch whose base offset is not above the entry's offset. A
+/// time index entry must not claim a smaller timestamp than the batches up to its offset have. A missing
+/// index is no problem: brokers rebuild it.
 fn indexes(path: &Path, batches: &BTreeMap<u64, BatchHeader>, verdict: &mut SegmentReport) {
     let base = base_offset(path).unwrap_or_default();
     let end = verdict.end_offset.unwrap_or(base);

@@ -1,7 +1,9 @@
-//! Tracks which owners list an object in their files, and which one created it. Pure; [`stored`] keeps it in the cluster.
+//! Tracks which owners list an object in their files, and which one created it. Pure; [`stored`] keeps it in
+//! the cluster.
 //!
-//! `--prune` deletes an object only if its owner has made it or taken it over, and no owner lists it. An owner takes an object over by
-//! listing one that another owner has made. An apply without `--prune` may have only some of an owner's files, so it ends no listing.
+//! `--prune` deletes an object only if its owner has made it or taken it over, and no owner lists it. An
+//! owner takes an object over by listing one that another owner has made. An apply without `--prune` may have
+//! only some of an owner's files, so it ends no listing.
 
 pub mod stored;
 
@@ -21,7 +23,8 @@ use super::{Desired, subject};
 pub struct Claim {
     /// The owner's files list the object.
     pub listed: bool,
-    /// The owner has made the object or taken it over. The text tells it from a later one of the same name: see [`identities`].
+    /// The owner has made the object or taken it over. The text tells it from a later one of the same name:
+    /// see [`identities`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub made: Option<String>,
 }
@@ -50,7 +53,8 @@ pub type Edits = BTreeMap<String, BTreeMap<String, Option<Claim>>>;
 pub struct Owners {
     /// By subject and owner.
     claims: BTreeMap<String, BTreeMap<String, Claim>>,
-    /// The subjects that are in the single list that earlier versions kept for each owner. `claims` has them too.
+    /// The subjects that are in the single list that earlier versions kept for each owner. `claims` has them
+    /// too.
     earlier_lists: BTreeMap<String, Vec<String>>,
 }
 
@@ -103,7 +107,8 @@ impl Owners {
         }
     }
 
-    /// What is stored before the first change of `plan`. `has_all_files`: they are all that the owner has, and `present` is the whole cluster.
+    /// What is stored before the first change of `plan`. `has_all_files`: they are all that the owner has,
+    /// and `present` is the whole cluster.
     pub fn before(
         &self,
         owner: &str,
@@ -163,7 +168,8 @@ impl Owners {
         }
     }
 
-    /// The claim on an object that exists and that the owner no longer lists. It ends when another owner has taken the object over.
+    /// The claim on an object that exists and that the owner no longer lists. It ends when another owner has
+    /// taken the object over.
     fn unlisted(&self, owner: &str, subject: &str, identity: &str) -> Option<Claim> {
         let own = self.claim(subject, owner).filter(|claim| claim.has_made(identity))?;
         let is_taken_over =
@@ -208,8 +214,8 @@ pub(super) fn listings(wanted: &Desired, present: &Current) -> BTreeMap<String, 
     paused.map(|subject| (subject, Listing::Paused)).chain(released).chain(topics).chain(others).collect()
 }
 
-/// The objects of a cluster by subject, each with its identity: the id of a topic, the value of a quota or setting. Users and ACLs have
-/// none: the broker that deletes one forgets who has made it.
+/// The objects of a cluster by subject, each with its identity: the id of a topic, the value of a quota or
+/// setting. Users and ACLs have none: the broker that deletes one forgets who has made it.
 pub(super) fn identities(present: &Current) -> BTreeMap<String, String> {
     let topics = present.topics.iter().map(|(name, topic)| (subject::topic(name), topic.id.to_string()));
     let users = present.users.keys().map(|name| subject::user(name));

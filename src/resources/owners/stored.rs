@@ -1,5 +1,5 @@
-//! Keeps the claims in the cluster, as configurations of the type [`Resource::Applied`]. Only ketcd has it: other brokers return
-//! INVALID_REQUEST.
+//! Keeps the claims in the cluster, as configurations of the type [`Resource::Applied`]. Only ketcd has it:
+//! other brokers return INVALID_REQUEST.
 //!
 //! | resource | keys | values |
 //! |---|---|---|
@@ -20,7 +20,8 @@ use super::{Claim, Edits, Owners, identities, listings};
 use crate::current::Current;
 use crate::{Configs, Desired};
 
-/// The key that tells an empty response from that of a broker that does not compose the resource with all entries.
+/// The key that tells an empty response from that of a broker that does not compose the resource with all
+/// entries.
 const COMPLETE: &str = "complete";
 
 fn resource(name: &Applied) -> Resource {
@@ -132,7 +133,8 @@ pub fn take_over_earlier_lists<'a>(
             let claims = subjects.iter().map(|subject| {
                 (subject.clone(), [(owner.clone(), owners.claim(subject, owner).cloned())].into())
             });
-            // ORDER: a list goes when its claims are stored, and before one of them changes. So a run that ends here loses and revives nothing.
+            // ORDER: a list goes when its claims are stored, and before one of them changes. So a run that
+            // ends here loses and revives nothing.
             write(peer, &claims.collect()).await?;
             let removals = subjects.iter().map(|subject| (subject.as_str(), None));
             configs::alter(peer, &resource(&Applied::EarlierList { owner: owner.clone() }), removals).await?;

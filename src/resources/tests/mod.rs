@@ -28,7 +28,8 @@ const SETTINGS: &str = "
 kind: ClusterSettings
 spec:
   config: {log.retention.ms: 1d}
-  quotas: [{clientId: '*', quotas: {consumerByteRate: 5}}, {ip: 10.0.0.7, quotas: {connectionCreationRate: 2}}]
+  quotas: [{clientId: '*', quotas: {consumerByteRate: 5}}, \
+     {ip: 10.0.0.7, quotas: {connectionCreationRate: 2}}]
   acls: [{principal: 'User:*', resource: {type: transactionalId, name: '*'}, operations: [Describe]}]
 ";
 
@@ -118,7 +119,8 @@ fn listed_config_is_complete_and_a_missing_one_changes_nothing() {
 
 #[test]
 fn other_spellings_of_a_value_are_no_change() {
-    let config = "retention.ms: 604800000, cleanup.policy: 'compact,delete', min.cleanable.dirty.ratio: 0.5, preallocate: true";
+    let config = "retention.ms: 604800000, cleanup.policy: 'compact,delete', min.cleanable.dirty.ratio: 0.5, \
+         preallocate: true";
     let present = cluster(&topic("t", &format!("config: {{{config}}}")));
     for retention in ["7d", "'604800000'", "6.048e+08"] {
         let others =

@@ -1,4 +1,5 @@
-//! Makes an Avro value of the JSON that decoding shows. The crate's own conversion drops unknown fields and reads no logical types.
+//! Makes an Avro value of the JSON that decoding shows. The crate's own conversion drops unknown fields and
+//! reads no logical types.
 
 use anyhow::{Context as _, Result, bail, ensure};
 use apache_avro::schema::{
@@ -15,7 +16,8 @@ use crate::json::DECIMAL_MAX;
 #[derive(Clone, Copy)]
 pub struct Reader<'a> {
     pub names: &'a NamesRef<'a>,
-    /// The JSON is a default of the schema. There, bytes and decimals are strings with a character for each byte.
+    /// The JSON is a default of the schema. There, bytes and decimals are strings with a character for each
+    /// byte.
     pub is_default: bool,
 }
 
@@ -173,7 +175,8 @@ struct Fit<'a> {
     value: Value,
 }
 
-/// Two records with the same fields, such as `Created` and `Deleted`, mean different things. So neither is guessed.
+/// Two records with the same fields, such as `Created` and `Deleted`, mean different things. So neither is
+/// guessed.
 fn best_of<'a>(mut fitting: Vec<Fit<'a>>, input: Input<'_>) -> Result<Option<Fit<'a>>> {
     if fitting.len() < 2 {
         return Ok(fitting.pop());

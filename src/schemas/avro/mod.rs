@@ -22,11 +22,13 @@ use super::input::{Budget, Input};
 use super::json::{DEPTH_MAX, JsonWriter};
 use super::registry::{Purpose, Sources};
 
-/// The most memory for the values of a record. Items such as nulls have no bytes, so the record's size is no limit.
+/// The most memory for the values of a record. Items such as nulls have no bytes, so the record's size is no
+/// limit.
 const MEMORY_MAX: usize = 16 << 20;
 /// The most JSON values of a schema. The parser copies each type once for every record around it.
 const PARTS_MAX: usize = 30_000;
-/// The attributes that decoding needs. Without the others, the parser does not refuse a default that Java's has accepted.
+/// The attributes that decoding needs. Without the others, the parser does not refuse a default that Java's
+/// has accepted.
 const ATTRIBUTES: &[&str] = &[
     "type",
     "name",
@@ -43,7 +45,8 @@ const ATTRIBUTES: &[&str] = &[
 /// The attribute that has the text of a default, where the parser does not check it.
 const DEFAULT: &str = "ketcd_default";
 
-/// A record with a field for each reference and a last one for the schema itself, so that each can use the names of those before it.
+/// A record with a field for each reference and a last one for the schema itself, so that each can use the
+/// names of those before it.
 pub struct AvroSchema(Schema);
 
 impl AvroSchema {
@@ -112,7 +115,8 @@ fn reduce(schema: &mut serde_json::Value, purpose: Purpose, parts: &mut usize) -
         }
         serde_json::Value::Object(attributes) => {
             match attributes.get("type").and_then(|kind| kind.as_str()) {
-                // A string is readable as it is, and the crate would refuse one that is marked as a UUID and is none.
+                // A string is readable as it is, and the crate would refuse one that is marked as a UUID and
+                // is none.
                 Some("string") if purpose == Purpose::Decoding => {
                     attributes.remove("logicalType");
                 }

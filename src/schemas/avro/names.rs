@@ -1,4 +1,5 @@
-//! Allows every name, as Confluent's deserializers do. Debezium makes names of hosts, tables and columns, such as `shop-db.2024_orders`.
+//! Allows every name, as Confluent's deserializers do. Debezium makes names of hosts, tables and columns,
+//! such as `shop-db.2024_orders`.
 
 use apache_avro::AvroResult;
 use apache_avro::validator::{

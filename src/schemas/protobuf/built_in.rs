@@ -1,4 +1,5 @@
-//! The files that Confluent's serializers import without registering them, beside `google/protobuf`, which the compiler has.
+//! The files that Confluent's serializers import without registering them, beside `google/protobuf`, which
+//! the compiler has.
 //!
 //! The names and numbers of `google/type` are those of Google's googleapis (Apache License 2.0).
 

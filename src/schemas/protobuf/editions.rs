@@ -1,4 +1,5 @@
-//! The compiler knows no editions. Their text is nearly proto3, and by default their fields behave as the optional ones of proto2.
+//! The compiler knows no editions. Their text is nearly proto3, and by default their fields behave as the
+//! optional ones of proto2.
 
 use anyhow::{Result, ensure};
 use prost_reflect::prost::encoding::{DecodeContext, decode_key, decode_varint, skip_field};

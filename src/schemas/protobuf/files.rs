@@ -1,7 +1,7 @@
 //! Compiles the `.proto` files of a schema, reduced to what decoding needs.
 //!
-//! Options, services and extensions are removed. Options can be nested without limit, which would overflow the compiler's stack, and the
-//! files that define them are often not in the registry.
+//! Options, services and extensions are removed. Options can be nested without limit, which would overflow
+//! the compiler's stack, and the files that define them are often not in the registry.
 
 use std::collections::HashMap;
 

@@ -1,4 +1,5 @@
-//! Makes a Protobuf message of the JSON that decoding shows. That differs from Protobuf's own JSON in bytes, decimals and `Any`.
+//! Makes a Protobuf message of the JSON that decoding shows. That differs from Protobuf's own JSON in bytes,
+//! decimals and `Any`.
 
 use std::collections::HashMap;
 

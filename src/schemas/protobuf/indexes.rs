@@ -4,8 +4,8 @@ use anyhow::{Context as _, Result, ensure};
 use prost_reflect::prost::encoding::{decode_varint, encode_varint};
 use prost_reflect::{FileDescriptor, MessageDescriptor};
 
-/// The compiler adds a nested message for the entries of each map. Java's serializer counts the messages in the text of the schema, and
-/// others count those in the compiled file.
+/// The compiler adds a nested message for the entries of each map. Java's serializer counts the messages in
+/// the text of the schema, and others count those in the compiled file.
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum MapEntries {
     Counted,

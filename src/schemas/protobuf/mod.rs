@@ -1,4 +1,5 @@
-//! Protobuf. Fields have the names and the order of the schema; one without presence is also shown if it has its default.
+//! Protobuf. Fields have the names and the order of the schema; one without presence is also shown if it has
+//! its default.
 
 mod built_in;
 mod editions;
@@ -88,7 +89,8 @@ impl ProtobufSchema {
         Ok([indexes::write(&message.descriptor(), self.map_entries), message.encode_to_vec()].concat())
     }
 
-    /// The messages with this name. Without one, the first message and those that are not just a part of another.
+    /// The messages with this name. Without one, the first message and those that are not just a part of
+    /// another.
     fn candidates(&self, name: Option<&str>) -> Vec<MessageDescriptor> {
         let all = self.file.parent_pool().all_messages();
         let mut messages: Vec<_> = all.filter(|message| message.parent_file() == self.file).collect();
@@ -122,7 +124,8 @@ impl MessageWriter {
         Ok(DynamicMessage::decode(descriptor, bytes)?)
     }
 
-    /// Estimates the memory before the crate allocates it. Unknown fields are refused: they show that the bytes have another schema.
+    /// Estimates the memory before the crate allocates it. Unknown fields are refused: they show that the
+    /// bytes have another schema.
     fn check(&mut self, descriptor: &MessageDescriptor, bytes: &mut &[u8], depth: usize) -> Result<()> {
         ensure!(depth < DEPTH_MAX, "it is nested more than {DEPTH_MAX} deep");
         // Absent fields count too, because each takes time when the message is written.
@@ -229,10 +232,11 @@ fn packed_in(message: &DynamicMessage) -> Option<(MessageDescriptor, bytes::Byte
     Some((packed, message.get_field_by_name("value")?.as_bytes()?.clone()))
 }
 
-/// Times, wrappers and structs have their usual JSON. The crate gets no type that can contain an `Any`, which it would unpack without limit.
+/// Times, wrappers and structs have their usual JSON. The crate gets no type that can contain an `Any`, which
+/// it would unpack without limit.
 fn is_well_known(descriptor: &MessageDescriptor) -> bool {
-    const TYPES: &str = "Timestamp Duration FieldMask Struct Value ListValue BoolValue StringValue BytesValue \
-                         Int32Value Int64Value UInt32Value UInt64Value FloatValue DoubleValue";
+    const TYPES: &str = "Timestamp Duration FieldMask Struct Value ListValue BoolValue StringValue \
+        BytesValue Int32Value Int64Value UInt32Value UInt64Value FloatValue DoubleValue";
     let name = descriptor.full_name().strip_prefix("google.protobuf.");
     TYPES.split(' ').any(|known| Some(known) == name)
 }

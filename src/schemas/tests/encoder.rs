@@ -97,8 +97,12 @@ async fn protobuf_reads_what_it_shows() {
     let schema = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; import 'google/protobuf/any.proto';
         import 'confluent/type/decimal.proto'; enum E { A = 0; B = 1; } message N { int32 n = 1; }
         message M { uint64 id = 1; repeated E e = 2; map<int32, bytes> m = 3; google.protobuf.Timestamp at = 4;
-                    google.protobuf.Any any = 5; confluent.type.Decimal sum = 6; oneof o { double x = 7; bool y = 8; } }";
-    let json = r#"{"id":18446744073709551615,"e":["B",7],"m":{"5":"0xff"},"at":"1970-01-01T00:01:00Z","any":{"@type":"N","value":{"n":1}},"sum":"-1.25","x":"NaN"}"#;
+                    google.protobuf.Any any = 5; confluent.type.Decimal sum = 6; oneof o \
+         { double x = 7; bool y = 8; } }";
+    let json = concat!(
+        r#"{"id":18446744073709551615,"e":["B",7],"m":{"5":"0xff"},"at":"1970-01-01T00:01:00Z","#,
+        r#""any":{"@type":"N","value":{"n":1}},"sum":"-1.25","x":"NaN"}"#,
+    );
     assert_eq!(read_back("PROTOBUF", schema, json).await.unwrap(), json);
     assert_refused(read_back("PROTOBUF", schema, r#"{"x": 1, "y": true}"#).await, "only one field of o");
     assert_refused(read_back("PROTOBUF", schema, r#"{"e": ["C"]}"#).await, "e: 0: expected a value of E");

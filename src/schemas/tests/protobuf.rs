@@ -115,8 +115,8 @@ async fn deep_text_does_not_overflow_the_stack() {
 
 #[tokio::test]
 async fn all_files_of_google_type_need_no_reference() {
-    let types = "Calendar_Period Color Date DateTime DayOfWeek Decimal Expr Fraction Interval LatLng Localized_Text \
-                 Money Month Phone_Number Postal_Address Quaternion TimeOfDay";
+    let types = "Calendar_Period Color Date DateTime DayOfWeek Decimal Expr Fraction Interval LatLng \
+        Localized_Text Money Month Phone_Number Postal_Address Quaternion TimeOfDay";
     for name in types.split(' ') {
         let import = format!("import 'google/type/{}.proto';", name.to_lowercase());
         let text = format!("{import} message M {{ optional google.type.{} f = 1; }}", name.replace('_', ""));
@@ -126,7 +126,8 @@ async fn all_files_of_google_type_need_no_reference() {
 
 #[tokio::test]
 async fn nested_message_after_a_map_is_found_as_java_and_as_python_count() {
-    let declared = "repeated .M.LEntry l = 1; message LEntry { option map_entry = true; string key = 1; string value = 2; }";
+    let declared = "repeated .M.LEntry l = 1; message LEntry \
+         { option map_entry = true; string key = 1; string value = 2; }";
     for map in ["map<string, string> l = 1;", declared] {
         let text = format!("syntax = 'proto3'; message M {{ {map} message N {{ string id = 1; }} }}");
         for (payload, expected) in [

@@ -203,7 +203,8 @@ impl AclEntry {
             || self.subnet().is_ok_and(|subnet| subnet.is_some_and(contains_host))
     }
 
-    /// The subnet that its host names, if that has a `/`. A stored ACL with a malformed one applies to no client.
+    /// The subnet that its host names, if that has a `/`. A stored ACL with a malformed one applies to no
+    /// client.
     pub fn subnet(&self) -> Result<Option<IpNet>, MalformedSubnet> {
         if !self.host.contains('/') {
             return Ok(None);
@@ -265,7 +266,8 @@ impl AccessConfig {
         is_allowed || (!has_rules && self.allows_without_acls)
     }
 
-    /// Whether there can be a resource of this type on which `client` may do `operation` (`Authorizer.authorizeByResourceType`).
+    /// Whether there can be a resource of this type on which `client` may do `operation`
+    /// (`Authorizer.authorizeByResourceType`).
     pub fn allows_some(
         &self,
         acls: &Acls,
@@ -336,8 +338,8 @@ fn matching<'a>(acls: &'a Acls, kind: ResourceType, name: &str) -> Vec<&'a Arc<B
     found
 }
 
-/// Finds the patterns that are a prefix of `at.name`, the longest first. Each step continues at the part that the name and the next
-/// smaller pattern have in common.
+/// Finds the patterns that are a prefix of `at.name`, the longest first. Each step continues at the part that
+/// the name and the next smaller pattern have in common.
 fn prefixes<'a>(acls: &'a Acls, mut at: ResourcePattern, found: &mut Vec<&'a Arc<BTreeSet<AclEntry>>>) {
     let mut end = Bound::Included(at.clone());
     while let Some((pattern, entries)) = acls.range((Bound::Unbounded, end)).next_back() {

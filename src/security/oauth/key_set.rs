@@ -139,7 +139,8 @@ impl KeySet {
         for (_, key) in self.0.iter().filter(|(own, _)| id.is_none() || own.as_deref() == id) {
             match key.check(algorithm, signed, signature) {
                 Ok(()) => return Ok(()),
-                // A wrong signature for one key is a more useful error than an algorithm that does not fit another key.
+                // A wrong signature for one key is a more useful error than an algorithm that does not fit
+                // another key.
                 Err(error) if refusal != TokenError::Signature => refusal = error,
                 Err(_) => {}
             }

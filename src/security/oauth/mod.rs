@@ -1,7 +1,8 @@
 //! SASL OAUTHBEARER: signed tokens of clients (RFC 7628, RFC 7519).
 //!
-//! A token is accepted only if it has an allowed algorithm, a signature by a key of the key set, an expiration, and the configured issuer
-//! and audience. Without a key set, the listener does not start (rule X8).
+//! A token is accepted only if it has an allowed algorithm, a signature by a key of the key set, an
+//! expiration, and the configured issuer and audience. Without a key set, the listener does not start
+//! (rule X8).
 
 mod key_set;
 pub mod provider;
@@ -112,7 +113,8 @@ impl TokenVerifier {
         has_changed
     }
 
-    /// Checks the token of a client. If it may have a newer key, the keys are requested again ([`provider::KeyProvider::follow`]).
+    /// Checks the token of a client. If it may have a newer key, the keys are requested again
+    /// ([`provider::KeyProvider::follow`]).
     pub async fn log_in(&self, bearer: &Bearer, now_seconds: impl Fn() -> i64) -> Result<Claims, TokenError> {
         let check = || self.check(bearer.token.reveal(), now_seconds());
         let mut requests = self.is_rate_limited.subscribe();

@@ -1,4 +1,5 @@
-//! When the keys of a token provider are requested: at the start, at intervals, and when a token has an unknown key.
+//! When the keys of a token provider are requested: at the start, at intervals, and when a token has an
+//! unknown key.
 
 use std::time::Duration;
 
@@ -6,7 +7,8 @@ use super::{KeySet, TokenVerifier};
 use crate::http::{FetchError, HttpClient};
 use crate::tls::TlsSettings;
 
-/// The pause after a request that a token has caused. Anyone can send such tokens, and must not make the broker flood the provider.
+/// The pause after a request that a token has caused. Anyone can send such tokens, and must not make the
+/// broker flood the provider.
 const RATE_LIMIT: Duration = Duration::from_secs(2);
 /// Interval between two reads of a file, and after a failed request.
 const READ_AGAIN: Duration = Duration::from_secs(5);
@@ -47,8 +49,8 @@ impl KeyProvider {
         }
     }
 
-    /// Keeps the keys of `verifier` current, and never returns. `report` learns whether each request has changed them. If one fails, the
-    /// old keys stay.
+    /// Keeps the keys of `verifier` current, and never returns. `report` learns whether each request has
+    /// changed them. If one fails, the old keys stay.
     pub async fn follow(&self, verifier: &TokenVerifier, mut report: impl FnMut(Result<bool, FetchError>)) {
         let usual = if self.url.starts_with("file:") { READ_AGAIN } else { self.refresh.max(READ_AGAIN) };
         let mut interval = usual;

@@ -18,7 +18,8 @@ pub struct Login {
     /// `None` until the client is authenticated.
     client: ArcSwapOption<Client>,
     exchange: Mutex<Exchange>,
-    /// Set after SaslHandshake v0: the next tokens have no header. It is outside of `exchange`, because it is read for every frame.
+    /// Set after SaslHandshake v0: the next tokens have no header. It is outside of `exchange`, because it is
+    /// read for every frame.
     bare_tokens: AtomicBool,
     /// What the client was allowed.
     grants: Arc<Grants>,

@@ -48,7 +48,8 @@ impl Mechanism {
             return "Authentication failed: Invalid username or password".to_owned();
         }
         format!(
-            "Authentication failed during authentication due to invalid credentials with SASL mechanism {self}"
+            "Authentication failed during authentication due to invalid credentials with SASL \
+             mechanism {self}"
         )
     }
 
@@ -131,7 +132,8 @@ pub enum Step {
 }
 
 impl ServerExchange {
-    /// Handles a message. `verifier` returns the credential of a user or a delegation token, `nonce` is random, and `process_key` a secret of this process.
+    /// Handles a message. `verifier` returns the credential of a user or a delegation token, `nonce` is
+    /// random, and `process_key` a secret of this process.
     pub fn advance(
         self,
         message: &[u8],

@@ -91,7 +91,8 @@ impl Verifier {
         [&self.salt, &self.stored_key, &self.server_key]
     }
 
-    /// A verifier that no password fits, for users that do not exist: a client cannot see the difference before its proof is refused.
+    /// A verifier that no password fits, for users that do not exist: a client cannot see the difference
+    /// before its proof is refused.
     pub fn of_unknown_user(hash: Hash, user: &str, process_key: &[u8]) -> Self {
         let salt = hash.sign(process_key, user.as_bytes());
         let salt = salt.get(..16).unwrap_or_default().to_vec();

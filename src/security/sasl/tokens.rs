@@ -1,6 +1,8 @@
-//! Delegation tokens (KIP-48, KIP-373): a client creates one for programs that then authenticate as the client, without its password.
+//! Delegation tokens (KIP-48, KIP-373): a client creates one for programs that then authenticate as the
+//! client, without its password.
 //!
-//! A token is used like a user with a password, which is an HMAC of its id. etcd has no secret: only whose token it is, and until when.
+//! A token is used like a user with a password, which is an HMAC of its id. etcd has no secret: only whose
+//! token it is, and until when.
 
 use std::collections::BTreeMap;
 

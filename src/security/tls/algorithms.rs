@@ -25,7 +25,8 @@ const NAMES: &[(&str, &str)] = &[
     ("1.3.101.113", "Ed448"),
 ];
 
-/// The name for the content of an `AlgorithmIdentifier`: that of its curve if it has one. An unknown algorithm has its number.
+/// The name for the content of an `AlgorithmIdentifier`: that of its curve if it has one. An unknown
+/// algorithm has its number.
 pub fn name(identifier: &[u8]) -> String {
     let oid = SliceReader::new(identifier).and_then(|mut reader| {
         let algorithm: ObjectIdentifier = reader.decode()?;

@@ -42,7 +42,8 @@ impl Summary {
         let (first, others) = chain.split_first()?;
         let certificate = parse(first)?;
         let validity = certificate.tbs_certificate().validity();
-        // Roots and cross-signed certificates above the issuer may expire without harm: clients have their own.
+        // Roots and cross-signed certificates above the issuer may expire without harm: clients have their
+        // own.
         let issuers = others.iter().filter(|other| has_issuer(first, other) && !has_issuer(other, other));
         let issuers =
             issuers.filter_map(parse).map(|issuer| millis(issuer.tbs_certificate().validity().not_after));
@@ -100,7 +101,8 @@ pub fn has_issuer(certificate: &CertificateDer<'_>, issuer: &CertificateDer<'_>)
     })
 }
 
-/// Whether Java lets a trusted certificate sign others: it has `CA:TRUE`, or is self-signed and too old for extensions.
+/// Whether Java lets a trusted certificate sign others: it has `CA:TRUE`, or is self-signed and too old for
+/// extensions.
 pub fn may_sign(der: &CertificateDer<'_>) -> bool {
     let Some(certificate) = parse(der) else { return false };
     let certificate = certificate.tbs_certificate();

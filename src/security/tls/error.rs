@@ -26,11 +26,13 @@ pub enum TlsError {
     #[error("the JKS store is damaged or incomplete")]
     DamagedJks,
     #[error(
-        "JCEKS stores are not supported. Convert it: keytool -importkeystore -srckeystore FILE -destkeystore FILE.p12 -deststoretype PKCS12"
+        "JCEKS stores are not supported. Convert it: keytool -importkeystore -srckeystore FILE -destkeystore \
+         FILE.p12 -deststoretype PKCS12"
     )]
     Jceks,
     #[error(
-        "a certificate in DER encoding is not a store. Convert it: openssl x509 -inform DER -in FILE -out FILE.pem"
+        "a certificate in DER encoding is not a store. Convert it: openssl x509 -inform DER -in FILE -out \
+         FILE.pem"
     )]
     DerCertificate,
     #[error("TRUSTED CERTIFICATE is not supported. Convert each: openssl x509 -in FILE -out FILE.pem")]

@@ -1,4 +1,5 @@
-//! A handshake in memory. With it, a broker learns whether another broker with the same settings could connect to it.
+//! A handshake in memory. With it, a broker learns whether another broker with the same settings could
+//! connect to it.
 
 use std::sync::Arc;
 
@@ -32,14 +33,16 @@ impl HandshakeFailure {
     pub const fn repair(&self) -> &'static str {
         match (self, self.of_certificate()) {
             _ if self.is_untrusted() => {
-                "put the CA of the certificate in ssl.truststore.location, and its intermediates in ssl.keystore.location"
+                "put the CA of the certificate in ssl.truststore.location, and its intermediates in \
+                 ssl.keystore.location"
             }
             (
                 _,
                 Some(CertificateError::NotValidForName | CertificateError::NotValidForNameContext { .. }),
             ) => "the certificate must have the host of advertised.listeners as a subjectAltName",
             (Self::ServerRefuses(_), Some(CertificateError::InvalidPurpose)) => {
-                "the certificate is not for clients, but ssl.client.auth asks brokers for it: its extendedKeyUsage needs clientAuth"
+                "the certificate is not for clients, but ssl.client.auth asks brokers for it: its \
+                 extendedKeyUsage needs clientAuth"
             }
             (Self::ClientRefuses(_), Some(CertificateError::InvalidPurpose)) => {
                 "the certificate is not for servers: its extendedKeyUsage needs serverAuth"

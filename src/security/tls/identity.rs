@@ -18,7 +18,8 @@ pub struct Identity {
 }
 
 impl Identity {
-    /// Of several usable keys in a store, takes one whose certificate is for `purpose`, and of those the one that expires last.
+    /// Of several usable keys in a store, takes one whose certificate is for `purpose`, and of those the one
+    /// that expires last.
     pub fn of(store: &Store, passwords: &Passwords, purpose: Purpose) -> Result<Self, TlsError> {
         let keys = store.keys(passwords).map_err(|error| store.named_in(error))?;
         let rank = |identity: &Self| identity.summary.as_ref().map(|one| (one.fits_purpose, one.expires_ms));
@@ -45,7 +46,8 @@ impl Identity {
     }
 }
 
-/// Java writes an EC key without its public key, which ring needs. This adds that of the certificate, and ring checks that both match.
+/// Java writes an EC key without its public key, which ring needs. This adds that of the certificate, and
+/// ring checks that both match.
 fn with_public_key(
     key: &PrivateKeyDer<'_>,
     certificate: &CertificateDer<'_>,

@@ -2,7 +2,8 @@
 //!
 //! - `store`: certificates and keys in PEM, PKCS12 and JKS format
 //! - `identity`: the own certificate and its key; `certificate` and `algorithms` read what a certificate says
-//! - `verifier`: checks the certificate of the other side; `normalized` lets it accept those that Java accepts
+//! - `verifier`: checks the certificate of the other side; `normalized` lets it accept those that Java
+//!   accepts
 //! - `config`: the settings of rustls; `reload` replaces them when files change
 //! - [`handshake`]: whether two sides accept each other, without a network
 
@@ -29,7 +30,8 @@ use super::Secret;
 /// Where certificates and keys are.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Pem {
-    /// A file in PEM, PKCS12 or JKS format, or a directory with the files of a Kubernetes secret: `tls.key` and `tls.crt`, or `ca.crt`.
+    /// A file in PEM, PKCS12 or JKS format, or a directory with the files of a Kubernetes secret: `tls.key`
+    /// and `tls.crt`, or `ca.crt`.
     File(PathBuf),
     /// The PEM text itself.
     Text(Secret),
@@ -91,7 +93,8 @@ impl Default for TlsSettings {
 }
 
 impl TlsSettings {
-    /// The certificates of Kafka's settings `ssl.keystore.*` and `ssl.truststore.*`. `get` returns the text of a setting that is not empty.
+    /// The certificates of Kafka's settings `ssl.keystore.*` and `ssl.truststore.*`. `get` returns the text
+    /// of a setting that is not empty.
     pub fn of_settings(get: impl Fn(&str) -> Option<String>) -> Self {
         let file = |name| get(name).map(|path| Pem::File(path.into()));
         let key_and_chain = get("ssl.keystore.key").map(|key| {

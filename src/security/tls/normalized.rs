@@ -1,9 +1,10 @@
-//! Lets webpki check the certificates that Java accepts and webpki does not: version 1, `CA:TRUE` in the certificate of a server or a
-//! client, and a host name that is only in the common name.
+//! Lets webpki check the certificates that Java accepts and webpki does not: version 1, `CA:TRUE` in the
+//! certificate of a server or a client, and a host name that is only in the common name.
 //!
-//! webpki gets a copy of the certificate in the form that it expects, and does all its checks on it: chain, times, usage, names, name
-//! constraints and revocation. Only when it verifies the signature of the copy, it is given the bytes that were really signed. The copy is a
-//! function of these bytes, so it says nothing that the issuer has not signed.
+//! webpki gets a copy of the certificate in the form that it expects, and does all its checks on it: chain,
+//! times, usage, names, name constraints and revocation. Only when it verifies the signature of the copy, it
+//! is given the bytes that were really signed. The copy is a function of these bytes, so it says nothing that
+//! the issuer has not signed.
 
 use rustls::pki_types::{
     AlgorithmIdentifier, CertificateDer, InvalidSignature, SignatureVerificationAlgorithm,

@@ -1,4 +1,5 @@
-//! Keeps the TLS settings of one side, and reloads them when their files change. Invalid files never replace valid settings.
+//! Keeps the TLS settings of one side, and reloads them when their files change. Invalid files never replace
+//! valid settings.
 
 use std::fmt;
 use std::sync::Arc;
@@ -81,7 +82,8 @@ impl<S: Side> Tls<S> {
         self.current.load().certificate.clone()
     }
 
-    /// Reads the files again. Returns whether they changed. Open connections are not affected, and after an error nothing is.
+    /// Reads the files again. Returns whether they changed. Open connections are not affected, and after an
+    /// error nothing is.
     pub fn reload(&self, now_ms: Millis) -> Result<bool, TlsError> {
         self.reload_if(now_ms, |_| Ok(()))
     }

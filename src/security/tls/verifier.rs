@@ -56,8 +56,8 @@ impl Verifier {
         })
     }
 
-    /// As in Java, a certificate that is itself in the trust store needs no trusted signature. webpki looks for an issuer only after it has
-    /// checked the times and the usage of the certificate.
+    /// As in Java, a certificate that is itself in the trust store needs no trusted signature. webpki looks
+    /// for an issuer only after it has checked the times and the usage of the certificate.
     fn verify(
         &self,
         original: &CertificateDer<'_>,
@@ -147,7 +147,8 @@ fn refusal(error: webpki::Error) -> rustls::Error {
     error.into()
 }
 
-/// The methods that the verifiers of both sides have: the other side proves that it has the key of its certificate.
+/// The methods that the verifiers of both sides have: the other side proves that it has the key of its
+/// certificate.
 macro_rules! handshake_signatures {
     () => {
         fn verify_tls12_signature(

@@ -1,9 +1,9 @@
 //! One connection: one task reads frames, calls the service and writes the responses.
 //!
-//! One poll of the task starts the received requests, polls their responses, writes those that are ready and receives more data. It
-//! repeats this until the socket has no data, a limit is reached or the poll's budget is used up. The connection is not
-//! read while it has too many requests in flight or while its next request waits for memory ([`super::budget`]), which
-//! causes TCP back-pressure.
+//! One poll of the task starts the received requests, polls their responses, writes those that are ready and
+//! receives more data. It repeats this until the socket has no data, a limit is reached or the poll's budget
+//! is used up. The connection is not read while it has too many requests in flight or while its next request
+//! waits for memory ([`super::budget`]), which causes TCP back-pressure.
 
 mod deadlines;
 mod placement;
@@ -47,8 +47,8 @@ const POLL_BYTES_MAX: usize = 2 << 20;
 /// Time limit for the remaining responses after the client has closed its sending side.
 const HALF_CLOSED_GRACE: Duration = Duration::from_secs(5);
 
-/// Time that the client has to close the connection after our last byte. Closing earlier, with unread data in the
-/// socket, would reset the connection and lose responses in flight.
+/// Time that the client has to close the connection after our last byte. Closing earlier, with unread data in
+/// the socket, would reset the connection and lose responses in flight.
 const LINGER: Duration = Duration::from_millis(300);
 
 /// A connection starts in [`Phase::Open`]; phases only advance.
@@ -142,8 +142,8 @@ pub(super) struct ConnectionTask {
     muted_until: Duration,
     /// Since when the client has read nothing of a pending response.
     unread_since: Option<Duration>,
-    /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have too much, slow ones get shorter
-    /// deadlines and no more of their requests are accepted.
+    /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have
+    /// too much, slow ones get shorter deadlines and no more of their requests are accepted.
     unread: UsageGuard,
     is_first_frame: bool,
     sent_anything: bool,
@@ -472,8 +472,8 @@ impl ConnectionTask {
         received
     }
 
-    /// Accepts no more requests. The connection ends when all pending responses are sent, or after `grace`. The first
-    /// reason is kept.
+    /// Accepts no more requests. The connection ends when all pending responses are sent, or after `grace`.
+    /// The first reason is kept.
     fn drain(&mut self, ending: CloseEvent, grace: Duration) {
         if matches!(self.phase, Phase::Open) {
             self.phase = Phase::Draining { ending, deadline: self.now + grace };

@@ -26,7 +26,8 @@ const BUSY_FOR: Duration = Duration::from_secs(5);
 pub(crate) struct Placement {
     runtimes: Arc<DataRuntimes>,
     own: Arc<DataRuntime>,
-    /// Whether it has produced or fetched. Other connections gain nothing from the shared runtime, and their requests may take long.
+    /// Whether it has produced or fetched. Other connections gain nothing from the shared runtime, and their
+    /// requests may take long.
     pub(super) carries_records: bool,
     busy_until: Duration,
 }
@@ -81,7 +82,8 @@ impl ConnectionTask {
     }
 
     async fn serve_on(&mut self, here: &Arc<DataRuntime>) -> Left {
-        // One poll registers the task for the stop signal: the waker of a task stays the same. Later polls only check the flag.
+        // One poll registers the task for the stop signal: the waker of a task stays the same. Later polls
+        // only check the flag.
         let _ = poll_fn(|cx| Poll::Ready(self.stop.as_mut().poll(cx))).await;
 
         poll_fn(|cx| {
@@ -96,7 +98,8 @@ impl ConnectionTask {
         .await
     }
 
-    /// Registers the socket and the deadlines with this runtime. The timers of pending responses stay with the last one, which is harmless.
+    /// Registers the socket and the deadlines with this runtime. The timers of pending responses stay with
+    /// the last one, which is harmless.
     fn move_here(&mut self) {
         self.alarm = Timer::default();
         if let Err(error) = stream::move_to_this_runtime(&mut self.stream) {

@@ -1,4 +1,5 @@
-//! Access to the admin port: the plain results of probes and the web UI's files are public; the rest can need a token (rule X16).
+//! Access to the admin port: the plain results of probes and the web UI's files are public; the rest can need
+//! a token (rule X16).
 
 use std::collections::VecDeque;
 use std::net::{IpAddr, SocketAddr};
@@ -34,7 +35,8 @@ const AFTER_ERROR: Duration = Duration::from_millis(100);
 const PROBES: [&str; 4] = ["/livez", "/healthz", "/readyz", "/startupz"];
 /// The folder of the web UI's scripts and styles.
 const WEB_UI_FILES: &str = "/page/";
-/// The folder of the web UI's routes, which decide for themselves with an [`Admission`]: a login replaces the token there.
+/// The folder of the web UI's routes, which decide for themselves with an [`Admission`]: a login replaces the
+/// token there.
 const WEB_UI_ROUTES: &str = "/api/";
 
 /// What the port knows of the client of a request to the web UI.
@@ -50,7 +52,8 @@ pub enum Admission {
 /// Who may read what.
 #[derive(Debug, Clone, Default)]
 pub struct AdminAccess {
-    /// Whether a token is needed for everything except the plain results of probes and the files of the web UI.
+    /// Whether a token is needed for everything except the plain results of probes and the files of the web
+    /// UI.
     pub is_restricted: bool,
     pub token: Option<Secret>,
     /// Opens `/metrics` alone, and closes it for clients without a token.
@@ -58,7 +61,8 @@ pub struct AdminAccess {
     pub tls: Option<Arc<Tls<ServerConfig>>>,
     /// Host names of this broker, as clients know them.
     pub hosts: Vec<String>,
-    /// Other names of the admin port. Unlike `hosts`, they may be in public domains, so only the whole name counts.
+    /// Other names of the admin port. Unlike `hosts`, they may be in public domains, so only the whole name
+    /// counts.
     pub aliases: Vec<String>,
 }
 
@@ -71,8 +75,8 @@ impl AdminAccess {
         }
     }
 
-    /// Whether the request is for this broker. A web page could make a browser send requests for another name that resolves to this
-    /// address (DNS rebinding).
+    /// Whether the request is for this broker. A web page could make a browser send requests for another name
+    /// that resolves to this address (DNS rebinding).
     fn is_for_this_host(&self, headers: &HeaderMap) -> bool {
         let Some(host) = headers.get(header::HOST).and_then(|value| value.to_str().ok()) else { return true };
         let host = match host.strip_prefix('[') {
@@ -92,8 +96,8 @@ fn has_token(expected: Option<&Secret>, headers: &HeaderMap) -> bool {
     expected.zip(token).is_some_and(|(expected, token)| expected.equals(&token.trim().into()))
 }
 
-/// Whether `host` is another name of `own`: `broker-0.brokers` and `broker-0.brokers.kafka.svc.cluster.local` of `broker-0.brokers.kafka.svc`.
-/// An attacker cannot register a domain with such a name.
+/// Whether `host` is another name of `own`: `broker-0.brokers` and `broker-0.brokers.kafka.svc.cluster.local`
+/// of `broker-0.brokers.kafka.svc`. An attacker cannot register a domain with such a name.
 fn is_name_of(host: &str, own: &str) -> bool {
     let host = host.to_ascii_lowercase();
     let own = own.to_ascii_lowercase();
@@ -113,14 +117,16 @@ pub(crate) async fn check(
     let has_token =
         [access.token.as_ref(), metrics_token].into_iter().any(|it| has_token(it, request.headers()));
     if !is_probe && !has_token && !access.is_for_this_host(request.headers()) {
-        let text = "the Host header names another machine: use this broker's address or advertised name, or set admin.hosts";
+        let text = "the Host header names another machine: use this broker's address or advertised name, or \
+            set admin.hosts";
         return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
     }
     let admission = match (access.is_restricted || metrics_token.is_some(), has_token) {
         (false, _) => Admission::Open,
         (true, true) => Admission::Token,
         (true, false) if is_metrics => Admission::Refused(
-            "this needs the header Authorization: Bearer TOKEN, with the broker's admin.metrics.token or admin.token",
+            "this needs the header Authorization: Bearer TOKEN, with the broker's admin.metrics.token or \
+             admin.token",
         ),
         (true, false) => Admission::Refused(access.refusal()),
     };
@@ -158,8 +164,9 @@ impl Sockets {
     }
 }
 
-/// Serves connections until `stop`, and then lets them finish their response. TLS handshakes do not hold up others. Above
-/// [`CONNECTIONS_MAX`] the oldest connection is closed: probes must get their response, and logs need the other file descriptors.
+/// Serves connections until `stop`, and then lets them finish their response. TLS handshakes do not hold up
+/// others. Above [`CONNECTIONS_MAX`] the oldest connection is closed: probes must get their response, and
+/// logs need the other file descriptors.
 pub(crate) async fn serve(
     sockets: Sockets,
     tls: Option<Arc<Tls<ServerConfig>>>,

@@ -1,4 +1,5 @@
-//! The admin port: the web UI, health, metrics and version over HTTP. It is bound to loopback by default (rule X16).
+//! The admin port: the web UI, health, metrics and version over HTTP. It is bound to loopback by default
+//! (rule X16).
 
 pub mod access;
 
@@ -113,7 +114,8 @@ pub struct AdminServer {
 }
 
 impl AdminServer {
-    /// Listens on `address` and serves data from `source`, and with the routes of `web_ui`. Must be called on a runtime.
+    /// Listens on `address` and serves data from `source`, and with the routes of `web_ui`. Must be called on
+    /// a runtime.
     pub fn start(
         address: SocketAddr,
         source: Arc<dyn AdminSource>,

@@ -67,7 +67,8 @@ impl Checker {
     }
 }
 
-/// The number of ISR entries, as the leader has them, whose brokers lost no data by the leader's image. Its own entry always counts.
+/// The number of ISR entries, as the leader has them, whose brokers lost no data by the leader's image. Its
+/// own entry always counts.
 pub(super) fn not_refuted(node: &Node, partition: i32) -> Option<usize> {
     let process = node.process.as_ref()?;
     let core = process.replicas.get(&partition)?.leading()?;
@@ -97,7 +98,8 @@ pub(super) fn superset(
         return None;
     }
     let maximal = core.maximal();
-    // After `min.insync.replicas` was lowered, the ISR may be large enough while the ELR still has entries; the leader then waits.
+    // After `min.insync.replicas` was lowered, the ISR may be large enough while the ELR still has entries;
+    // the leader then waits.
     let eligible = if min_isr_changed { &[] } else { &truth.record.elr[..] };
     let electable = truth.record.isr.iter().chain(eligible);
     let missing =
@@ -105,7 +107,8 @@ pub(super) fn superset(
     Some(format!("partition {partition}: leader {} does not count broker {}", leader.id, missing.id))
 }
 
-/// Rule L4: a broker that a pending ISR change would add counts as long as that change may still be carried out.
+/// Rule L4: a broker that a pending ISR change would add counts as long as that change may still be carried
+/// out.
 fn forgets(process: &Process, core: &Leader, partition: i32) -> Option<String> {
     let read = core.committed.partition_epoch;
     let may_land = process.isr_changes(partition, core.epoch).filter(|change| change.read == read);
@@ -114,7 +117,8 @@ fn forgets(process: &Process, core: &Leader, partition: i32) -> Option<String> {
     Some(format!("{} does not count broker {}, whom it is adding (rule L4)", process.id, missing.id))
 }
 
-/// Rule L3, the converse: only the maximal ISR and replicas that may join it hold the high watermark back (N16).
+/// Rule L3, the converse: only the maximal ISR and replicas that may join it hold the high watermark back
+/// (N16).
 fn stalls(process: &Process, replica: &Replica, core: &Leader) -> Option<String> {
     if replica.high_watermark >= replica.log.end() {
         return None;

@@ -51,7 +51,8 @@ impl Election<'_> {
         let lossy: BTreeSet<_> = losses.iter().map(|(_, id)| *id).collect();
         let lost = format!("the record at {} is lost by the election of {}", record.0, self.leader.id);
 
-        // After a restore, an election does without some brokers if it trusts the others. It cannot know a loss that etcd has forgotten.
+        // After a restore, an election does without some brokers if it trusts the others. It cannot know a
+        // loss that etcd has forgotten.
         let mut excused = lossy.clone();
         if self.by_logs && losses.iter().any(|(position, _)| *position < history.forgotten) {
             excused.extend(self.nodes.keys().filter(|id| has_held(id) && !self.is_registered(**id)));
@@ -60,15 +61,17 @@ impl Election<'_> {
             return Some(format!("{lost}, only {lossy:?} lost data"));
         }
 
-        // A winner that has crashed since never leads with this registration, and the logs are compared again.
+        // A winner that has crashed since never leads with this registration, and the logs are compared
+        // again.
         let is_winner_running =
             self.nodes[&self.leader.id].process.as_ref().is_some_and(|it| it.me == Some(self.leader));
         if self.by_logs || !is_winner_running {
             return None;
         }
 
-        // No run lasts as long as the wait after a power failure, so the election has compared the logs of all replicas. But a delayed
-        // response to a fetch may have brought the record to a replica after that comparison.
+        // No run lasts as long as the wait after a power failure, so the election has compared the logs of
+        // all replicas. But a delayed response to a fetch may have brought the record to a replica after that
+        // comparison.
         let (last_loss, _) = losses.last()?;
         let had_it_before =
             |id: &BrokerId| truth.last_stored.get(id).is_some_and(|stored| stored <= last_loss);

@@ -30,11 +30,13 @@ pub struct TrueState {
     pub record: PartitionImage,
     /// The recorded leader of each epoch.
     leaders: BTreeMap<LeaderEpoch, Option<ReplicaEntry>>,
-    /// For each value at an index: the brokers that ever stored it, and the number of data losses before it was first written.
+    /// For each value at an index: the brokers that ever stored it, and the number of data losses before it
+    /// was first written.
     holders: BTreeMap<(usize, u64), (u32, usize)>,
     /// For each broker: the number of data losses before it last stored a record.
     last_stored: BTreeMap<BrokerId, usize>,
-    /// From this epoch on, records committed earlier may be lost: the last known leader was elected, or the election was unclean.
+    /// From this epoch on, records committed earlier may be lost: the last known leader was elected, or the
+    /// election was unclean.
     pub cut_in: Option<LeaderEpoch>,
     pub cuts: u64,
     /// The high watermark of each leader: broker, process number, epoch.
@@ -124,7 +126,8 @@ impl Checker {
                     node.lost_in_life = node.lost_in_life.filter(|lost| life <= *lost);
                     self.counters.registrations += 1;
                     if value.host != id.to_string() {
-                        // A copy of the broker's disk has registered with data that may be lost. That cannot be undone.
+                        // A copy of the broker's disk has registered with data that may be lost. That cannot
+                        // be undone.
                         self.lost(id);
                     }
                 }
@@ -183,7 +186,8 @@ impl Checker {
         if (unclean || by_logs)
             && let Some(leader) = new.leader
         {
-            // Committed records that the new leader lacks are lost. That is legitimate: all others lost data, or an operator allowed it.
+            // Committed records that the new leader lacks are lost. That is legitimate: all others lost data,
+            // or an operator allowed it.
             let log = nodes[&leader.id].log(partition);
             let values = log.map_or(&[][..], |log| &log.values[..]);
             let common = truth.committed.iter().zip(values).take_while(|(left, right)| left == right).count();
@@ -241,7 +245,8 @@ impl Checker {
                 Observation::TakenLate { partition } => {
                     let id = node.id;
                     self.say(format!(
-                        "partition {partition}: broker {id} accepts acks=1 after its session deadline (rule L12)"
+                        "partition {partition}: broker {id} accepts acks=1 after its session deadline \
+                         (rule L12)"
                     ));
                 }
                 Observation::Advanced { partition, epoch, from, values } => {
@@ -262,7 +267,8 @@ impl Checker {
                     if !same {
                         let id = node.id;
                         self.say(format!(
-                            "partition {partition}: broker {id} commits records that differ from the committed ones"
+                            "partition {partition}: broker {id} commits records that differ from the \
+                             committed ones"
                         ));
                     }
                 }
@@ -272,7 +278,8 @@ impl Checker {
                     let uncut = self.truths.get(partition).is_some_and(|truth| truth.cut_in.is_none());
                     if *below_high_watermark && uncut {
                         self.say(format!(
-                            "partition {partition}: broker {} truncates its log to {to}, below its high watermark (rule F3)",
+                            "partition {partition}: broker {} truncates its log to {to}, below its high \
+                             watermark (rule F3)",
                             node.id
                         ));
                     }
@@ -301,8 +308,10 @@ impl Checker {
             && !matches!(request.kind, ClientKind::Produce { .. })
             && known != epoch
         {
-            return self
-                .say(format!("partition {partition}: a leader of epoch {epoch} answers a request of epoch {known} (rule L8)"));
+            return self.say(format!(
+                "partition {partition}: a leader of epoch {epoch} answers a request of epoch {known} \
+                     (rule L8)"
+            ));
         }
         match (&reply.response, request.kind) {
             (ClientResponse::Acked { offset }, ClientKind::Produce { acks_all: true }) => {
@@ -323,8 +332,10 @@ impl Checker {
                 }
                 let not_refuted = leaders::not_refuted(node, partition);
                 if not_refuted.is_some_and(|size| size < reply.isr.1) {
-                    return self
-                        .say(format!("partition {partition}: acknowledged with ISR entries that may have lost data (rule L3)"));
+                    return self.say(format!(
+                        "partition {partition}: acknowledged with ISR entries that may have lost data \
+                             (rule L3)"
+                    ));
                 }
                 if stale {
                     return;
@@ -338,7 +349,10 @@ impl Checker {
                 let holders = truth.holders.get(&(index, value)).map_or(0, |(mask, _)| mask.count_ones());
                 let needed = effective_min_isr(mins.least, truth.record.replicas.len());
                 if (holders as usize) < needed {
-                    self.say(format!("partition {partition}: offset {offset} is acknowledged with {holders} copies (rule L7)"));
+                    self.say(format!(
+                        "partition {partition}: offset {offset} is acknowledged with {holders} copies (rule \
+                         L7)"
+                    ));
                 }
             }
             // A consumer reads on after a committed record, so the offset exists (rule C3).
@@ -346,7 +360,8 @@ impl Checker {
                 if !stale && usize::try_from(from.get()).unwrap() <= truth.committed.len() =>
             {
                 self.say(format!(
-                    "partition {partition}: a consumer that reads on at {from} gets OFFSET_OUT_OF_RANGE (rule C3)"
+                    "partition {partition}: a consumer that reads on at {from} gets OFFSET_OUT_OF_RANGE \
+                     (rule C3)"
                 ));
             }
             (ClientResponse::Read { from, values }, _) if !stale => {
@@ -369,7 +384,8 @@ impl Checker {
         let mins = self.mins();
         let changed = mins.least != mins.most;
         for (partition, truth) in &self.truths {
-            // Every entry of the ISR or ELR whose broker lost no data has all committed records, because it can be elected.
+            // Every entry of the ISR or ELR whose broker lost no data has all committed records, because it
+            // can be elected.
             if !truth.from_backup {
                 for entry in truth.record.isr.iter().chain(&truth.record.elr) {
                     let node = &nodes[&entry.id];
@@ -451,7 +467,8 @@ impl Checker {
         None
     }
 
-    /// A partition whose recorded leader has a failed log directory, or that has no leader, although an in-sync replica could lead.
+    /// A partition whose recorded leader has a failed log directory, or that has no leader, although an
+    /// in-sync replica could lead.
     pub fn stays_on_failed(&self, etcd: &Etcd, nodes: &BTreeMap<BrokerId, Node>) -> Option<i32> {
         let works = |partition: i32, entry: &ReplicaEntry| {
             let process = nodes[&entry.id].process.as_ref();

@@ -1,7 +1,8 @@
 //! What holds after etcd was restored from a backup (rule E13).
 //!
-//! A restored etcd lacks later leader epochs, changes of the in-sync sets and reports of lost data. So the next leader of each partition is
-//! elected by the logs of its replicas. Still, no leader epoch is used twice, and no acknowledged record is lost.
+//! A restored etcd lacks later leader epochs, changes of the in-sync sets and reports of lost data. So the
+//! next leader of each partition is elected by the logs of its replicas. Still, no leader epoch is used
+//! twice, and no acknowledged record is lost.
 
 use ketcd_metadata::keys::{Key, PartitionImage, Record, TopicValue};
 

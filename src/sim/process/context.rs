@@ -24,7 +24,8 @@ pub struct Context<'a> {
     pub etcd_state: &'a State,
     /// After a restore of etcd: the logs that the brokers list to each other.
     pub logs: BTreeMap<i32, ComparedLogs>,
-    /// The lowest `min.insync.replicas` so far. It stands for the value that brokers hold after a restore of etcd (rule E16).
+    /// The lowest `min.insync.replicas` so far. It stands for the value that brokers hold after a restore of
+    /// etcd (rule E16).
     pub held_min_isr: usize,
     /// The logs of the partitions for which this process campaigns.
     pub leaderless_logs: BTreeMap<i32, ComparedLogs>,

@@ -118,7 +118,8 @@ impl Process {
             if !state.replicas.contains(&self.id) {
                 let Some(gone) = self.replicas.get_mut(&partition) else { continue };
                 gone.step_down(context);
-                // The partition may have moved here after the backup, and this log may be the most complete one (rule E18).
+                // The partition may have moved here after the backup, and this log may be the most complete
+                // one (rule E18).
                 if !image.is_from_backup(topic, state) && self.departing.insert(partition) {
                     let epoch = state.partition_epoch;
                     let txn = partitions_unchanged(keys(), topic_id(), &[(partition, epoch)]);
@@ -297,7 +298,8 @@ impl Process {
         }
     }
 
-    /// The fault [`Mutation::E5LeaseIsProof`]: a ballot without an answer counts as won while the lease is valid.
+    /// The fault [`Mutation::E5LeaseIsProof`]: a ballot without an answer counts as won while the lease is
+    /// valid.
     pub(super) fn lead_on_trust(&mut self, change: &PartitionChange, context: &mut Context<'_>) {
         let Some(me) = self.me else { return };
         if self.is_fenced(context.now) {
@@ -329,7 +331,8 @@ pub fn election_of(
     image.partition(topic_id(), partition)
 }
 
-/// Returns this broker's change of a partition whose record comes from a backup of etcd, as [`ketcd_broker::election::after_restore`] does.
+/// Returns this broker's change of a partition whose record comes from a backup of etcd, as
+/// [`ketcd_broker::election::after_restore`] does.
 fn settle_restored(
     image: &ClusterImage,
     replica: &Replica,

@@ -1,7 +1,8 @@
 //! One broker process: its etcd session, its image, its replicas, and its decisions.
 //!
-//! A model of the tasks of `broker/` and `metadata/`, around their real cores: it registers (rules E3, E6, B7), keeps an
-//! image (rule E7), applies roles (rule B3), sends ballots and ISR changes, and passes their outcomes to the cores.
+//! A model of the tasks of `broker/` and `metadata/`, around their real cores: it registers
+//! (rules E3, E6, B7), keeps an image (rule E7), applies roles (rule B3), sends ballots and ISR changes, and
+//! passes their outcomes to the cores.
 
 mod context;
 mod decisions;
@@ -130,7 +131,8 @@ enum Pending {
     Flags,
     Candidacy,
     EndSession(BrokerId),
-    /// Confirms that the record with this partition epoch, by which the partition was moved away, still stands.
+    /// Confirms that the record with this partition epoch, by which the partition was moved away, still
+    /// stands.
     Departure(i32, PartitionEpoch),
 }
 
@@ -199,7 +201,8 @@ pub struct Process {
     pub generation: u64,
     /// How many times in a row etcd returned an older state.
     suspicions: u32,
-    /// The process has concluded that etcd went back. It ignores etcd and writes nothing until it is restarted.
+    /// The process has concluded that etcd went back. It ignores etcd and writes nothing until it is
+    /// restarted.
     pub refused: bool,
     next_remember: u64,
     pub session: Session,
@@ -299,7 +302,8 @@ impl Process {
         context.etcd.push((id, request));
     }
 
-    /// The session deadline has passed, the image lacks the next registration, or the process no longer accepts etcd.
+    /// The session deadline has passed, the image lacks the next registration, or the process no longer
+    /// accepts etcd.
     pub fn is_fenced(&self, now: u64) -> bool {
         let has_old_roles = self
             .held()

@@ -1,4 +1,5 @@
-//! The etcd session of a simulated process: registers it, ends sessions of dead brokers, and rejects reads from a rolled-back etcd.
+//! The etcd session of a simulated process: registers it, ends sessions of dead brokers, and rejects reads
+//! from a rolled-back etcd.
 
 use ketcd_metadata::image::ClusterImage;
 use ketcd_metadata::image::compare::older_record;
@@ -24,7 +25,8 @@ impl Process {
 
     pub(super) fn register(&mut self, disk: &mut Disk, context: &mut Context<'_>) {
         let lease = i64::try_from(context.id()).unwrap();
-        // Write the lease to the disk first: the next process must be able to end this registration (rule B7).
+        // Write the lease to the disk first: the next process must be able to end this registration
+        // (rule B7).
         disk.lease = lease;
         if mutated(Mutation::B2ProofEarly) {
             disk.precondition = disk.precondition.map(|(_, epoch)| (self.boot, epoch));
@@ -75,7 +77,8 @@ impl Process {
                 let live = keys().bytes(&Key::BrokerLive(self.id));
                 let Some(holder) = found.into_iter().find(|stored| stored.key == live) else { return };
                 let value = Record::<BrokerImage>::decode(&holder.value).unwrap().value;
-                // End the session of an earlier process of this broker at once (rule B7). Wait for the end of any other session.
+                // End the session of an earlier process of this broker at once (rule B7). Wait for the end of
+                // any other session.
                 let now = self.live_value(false, false).value;
                 if value.is_predecessor_of(&now, holder.lease, self.old_lease) {
                     self.ask(Pending::Revoke, Request::Revoke { lease: holder.lease }, context);
@@ -99,7 +102,8 @@ impl Process {
         }
     }
 
-    /// Ends the session of a dead broker before its lease expires: its connections were reset and its port refuses new ones.
+    /// Ends the session of a dead broker before its lease expires: its connections were reset and its port
+    /// refuses new ones.
     pub(super) fn end_session_of(&mut self, broker: BrokerId, context: &mut Context<'_>) {
         let Some(live) = self.image.brokers.get(&broker) else { return };
         // A broker that stops cleanly ends its session itself.
@@ -116,7 +120,8 @@ impl Process {
         self.seen = 0;
     }
 
-    /// Whether a full read can be accepted (rule E13): revisions and leader epochs only grow, unless etcd was rolled back.
+    /// Whether a full read can be accepted (rule E13): revisions and leader epochs only grow, unless etcd was
+    /// rolled back.
     pub(super) fn believes(&mut self, fresh: &ClusterImage) -> bool {
         if self.accepts || mutated(Mutation::E13Believes) || mutated(Mutation::F7OldEpoch) {
             return true;

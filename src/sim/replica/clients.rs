@@ -3,7 +3,8 @@
 use super::*;
 
 impl Replica {
-    /// Handles a client's request. `fenced`: the session deadline has passed (rule E6); `unclean`: the topic allows unclean elections.
+    /// Handles a client's request. `fenced`: the session deadline has passed (rule E6); `unclean`: the topic
+    /// allows unclean elections.
     pub fn on_client(
         &mut self,
         request: ClientRequest,

@@ -1,4 +1,5 @@
-//! A model of [`ketcd_replication::Partition`]: a model log and a role. Only the core of the role is the broker's code.
+//! A model of [`ketcd_replication::Partition`]: a model log and a role. Only the core of the role is the
+//! broker's code.
 
 mod clients;
 
@@ -153,7 +154,8 @@ impl Replica {
         }
     }
 
-    /// Whether local recovery is done. With the fault [`Mutation::B3TooEarly`] it counts as done early, with the records recovered so far.
+    /// Whether local recovery is done. With the fault [`Mutation::B3TooEarly`] it counts as done early, with
+    /// the records recovered so far.
     pub fn is_ready(&mut self, now: u64) -> bool {
         if now >= self.ready_at {
             return true;
@@ -270,12 +272,14 @@ impl Replica {
         }
     }
 
-    /// The replica has no role and must leave the ISR: its log directory failed (rule B5), or its log is damaged (rule S9).
+    /// The replica has no role and must leave the ISR: its log directory failed (rule B5), or its log is
+    /// damaged (rule S9).
     pub const fn is_out_of_service(&self) -> bool {
         self.is_offline || self.log.damaged.is_some()
     }
 
-    /// Takes the replica out of service if the scrub found damage and another one is in sync, as a broker does once its leader has agreed.
+    /// Takes the replica out of service if the scrub found damage and another one is in sync, as a broker
+    /// does once its leader has agreed.
     pub fn repair(&mut self, image: &ClusterImage, me: BrokerId, context: &mut Context<'_>) {
         let Some(from) = self.log.scrubbed else { return };
         let mut isr = image.partition(topic_id(), self.partition).into_iter().flat_map(|state| &state.isr);
@@ -297,8 +301,8 @@ impl Replica {
         self.high_watermark = self.high_watermark.min(self.log.end());
     }
 
-    /// The change that removes this replica from the ISR, if it is out of service. A damaged log is truncated once another
-    /// replica leads. If this is the last copy, an operator repairs it without losing records.
+    /// The change that removes this replica from the ISR, if it is out of service. A damaged log is truncated
+    /// once another replica leads. If this is the last copy, an operator repairs it without losing records.
     pub fn take_offline(
         &mut self,
         image: &ClusterImage,
@@ -326,7 +330,8 @@ impl Replica {
                 }
 
                 let from = self.log.damaged?;
-                // A leader refuses the cut of the only in-sync replica. That guards a broker whose watch has missed events.
+                // A leader refuses the cut of the only in-sync replica. That guards a broker whose watch has
+                // missed events.
                 let leader_agrees = !context.is_only_in_sync(partition, me.id);
                 match repair::next_step(Cause::Hole, Some(stage), leader_agrees) {
                     // Pending writes of storage threads come before the truncation.
@@ -562,7 +567,8 @@ impl Replica {
         }
     }
 
-    /// Appends records from the leader of `epoch`, and takes its high watermark if this replica still follows it.
+    /// Appends records from the leader of `epoch`, and takes its high watermark if this replica still follows
+    /// it.
     fn take(&mut self, epoch: LeaderEpoch, batch: Batch, context: &mut Context<'_>) {
         let Batch { base, records, high_watermark } = batch;
         // rule F5

@@ -9,7 +9,8 @@ use super::super::process::Topic;
 use super::super::world::{Event, World};
 use super::guarded;
 
-/// Four brokers: 1 is the controller and has no replica, 3 leads, 2 is preferred. The change of 1 that elects 2 is held back.
+/// Four brokers: 1 is the controller and has no replica, 3 leads, 2 is preferred. The change of 1 that elects
+/// 2 is held back.
 fn change_of_the_controller_is_held() -> World {
     let mut world = World::new(4).partitions(vec![[2, 3, 4].map(BrokerId).to_vec()], 2);
     world.acked(2);

@@ -16,7 +16,8 @@ fn follower_with_stale_high_watermark_keeps_its_records() {
         world.hold(|event| tells_high_watermark(event, 2, 1));
         world.acked(1);
         assert_eq!((world.values(2).len(), world.replica(2).high_watermark.get()), (1, 0));
-        // Broker 2 leads without hearing from others, and follows again. Its epoch has no record, so it truncates to its own log end.
+        // Broker 2 leads without hearing from others, and follows again. Its epoch has no record, so it
+        // truncates to its own log end.
         world.cut(1, 2);
         world.moves_from(1);
         assert_eq!(world.leader(), Some(2));
@@ -208,7 +209,8 @@ fn consumer_that_reads_on_after_failover_does_not_get_out_of_range() {
         world.hold(|event| fetch_of(event, 3).is_some());
         world.run(200);
         assert_eq!((world.leader(), world.replica(2).high_watermark.get()), (Some(2), 1));
-        // No records exist between the high watermark and the end of the log yet. The consumer must not reset its offset.
+        // No records exist between the high watermark and the end of the log yet. The consumer must not reset
+        // its offset.
         let on = world.read(2, 2, None);
         world.run(20);
         let next = Offset::new(2).unwrap();
@@ -227,7 +229,8 @@ fn lagging_follower_sends_consumer_back_to_leader() {
         world.run(50);
         world.falls_behind(3, 1);
         world.acked(1);
-        // The follower lacks some records that the consumer has read at the leader. The records that it has are equal.
+        // The follower lacks some records that the consumer has read at the leader. The records that it has
+        // are equal.
         let beyond = world.read(3, 3, None);
         let at_the_end = world.read(3, 1, None);
         let below = world.read(3, 0, None);

@@ -159,7 +159,8 @@ fn answer_to_isr_change_may_arrive_after_newer_image() {
             world.run(5);
         }
         world.cut_off(3);
-        // Another broker changes the record in the same leader epoch. 1 sees that change before it gets its answer.
+        // Another broker changes the record in the same leader epoch. 1 sees that change before it gets its
+        // answer.
         world.process_mut(2).wishes.push(AdminRequest::Reassign(0, [1, 2, 3, 4].map(BrokerId).to_vec()));
         world.run(120);
         assert_eq!(world.record().adding, [BrokerId(4)]);

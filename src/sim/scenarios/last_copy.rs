@@ -1,4 +1,5 @@
-//! With `min.insync.replicas=1`, the only member of the ISR loses records that the other replicas have (rule U1).
+//! With `min.insync.replicas=1`, the only member of the ISR loses records that the other replicas have
+//! (rule U1).
 
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::mutation::Mutation;
@@ -8,7 +9,8 @@ use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
 
-/// All three brokers have the returned record. Brokers 3 and 2 have stopped, and then broker 1 has ended with `loss`.
+/// All three brokers have the returned record. Brokers 3 and 2 have stopped, and then broker 1 has ended with
+/// `loss`.
 fn stopped_in_turn(mut world: World, loss: Loss) -> (World, u64) {
     let acked = world.acked(1);
     for broker in [3, 2] {

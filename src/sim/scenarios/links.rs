@@ -206,7 +206,8 @@ fn follower_without_the_backlog_does_not_become_the_successor() {
         let mut world = cluster(3, 2);
         world.hold(|event| fetched_by(event, 2).or(fetched_by(event, 3)).is_some());
         let backlog = world.produce(1, false);
-        // The followers lag and leave the ISR. They go on to fetch at the high watermark, but must not join there.
+        // The followers lag and leave the ISR. They go on to fetch at the high watermark, but must not join
+        // there.
         while world.isr().len() > 1 {
             assert!(world.now < 5_000, "the followers stay in the ISR");
             world.run(1);

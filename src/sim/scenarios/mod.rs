@@ -1,13 +1,15 @@
-//! Scenarios in which records were lost, or could be, scripted on [`World`]. Each scenario passes, and fails when its guard is
-//! left out. Other tests cite the scenarios by number.
+//! Scenarios in which records were lost, or could be, scripted on [`World`]. Each scenario passes, and fails
+//! when its guard is left out. Other tests cite the scenarios by number.
 //!
 //! - N1: the followers are cut off, the leader goes on alone and dies (Jepsen on Kafka, 2013).
-//! - N2: a follower restarts before it gets the new high watermark, truncates to its old one and becomes leader (KIP-101).
+//! - N2: a follower restarts before it gets the new high watermark, truncates to its old one and becomes
+//!   leader (KIP-101).
 //! - N3: two hosts lose power and have different records at one offset (KIP-101).
 //! - N4: after two quick failovers a log has an epoch that the leader never saw (KIP-279).
 //! - N5: a follower takes a truncation offset from the leader of another epoch (KIP-320).
 //! - N6: a fetch of a follower in an older epoch moves the high watermark (KIP-320).
-//! - N7: after an election a follower that is behind the start of the epoch joins on a stale high watermark (KIP-320).
+//! - N7: after an election a follower that is behind the start of the epoch joins on a stale high watermark
+//!   (KIP-320).
 //! - N8: a follower leaves the ISR and comes back, and its leader sees one update (KIP-966).
 //! - N9: a follower loses its disk while its addition to the ISR is on its way (KIP-903).
 //! - N10: a broker that shuts down is taken back into the ISR and elected (KIP-841).
@@ -40,12 +42,14 @@
 //! - N42: the follower is away and intact, the leader has lost records and comes back first.
 //! - N43: an entry of the ISR that may have lost records counts for `min.insync.replicas`.
 //! - N44: an election on a stale image keeps an entry that may have lost records.
-//! - N45: after a power failure the first start is killed before it registers, and the second one passes for intact.
+//! - N45: after a power failure the first start is killed before it registers, and the second one passes for
+//!   intact.
 //! - N46: a restarted leader goes on in its old epoch.
 //!
 //! N26 to N33 are in `src/sim/transactions/scripts.rs`.
 //!
-//! Not here: directory locks (rule B6), which have their own tests, and blocks of producer ids (rule T11), see [`super::transactions`].
+//! Not here: directory locks (rule B6), which have their own tests, and blocks of producer ids (rule T11),
+//! see [`super::transactions`].
 
 mod damage;
 mod elections;

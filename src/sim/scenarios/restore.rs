@@ -1,4 +1,5 @@
-//! etcd is restored from a backup (rule E13). For blocks of producer ids (rule T11) see [`super::super::transactions`].
+//! etcd is restored from a backup (rule E13). For blocks of producer ids (rule T11) see
+//! [`super::super::transactions`].
 
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::mutation::Mutation;
@@ -8,7 +9,8 @@ use super::super::node::Loss;
 use super::super::world::World;
 use super::guarded;
 
-/// Broker 2 leads and has acknowledged records in an epoch that the restored etcd lacks: there, 1 leads in the previous epoch.
+/// Broker 2 leads and has acknowledged records in an epoch that the restored etcd lacks: there, 1 leads in
+/// the previous epoch.
 fn led_in_an_epoch_that_is_forgotten() -> (World, Vec<u64>) {
     let mut world = World::new(3).topic(3, 2);
     let mut acked = vec![world.acked(1)];

@@ -49,7 +49,8 @@ impl Log {
         self.start = self.start.max(index(to).min(self.high_watermark));
     }
 
-    /// The batch with the offset before `end`. Only every other one has a fingerprint, so that epochs have to decide too.
+    /// The batch with the offset before `end`. Only every other one has a fingerprint, so that epochs have to
+    /// decide too.
     fn batch_before(&self, end: usize) -> Option<BatchHeader> {
         let offset = end.checked_sub(1).filter(|offset| *offset >= self.start && offset.is_multiple_of(2))?;
         let record = self.records[offset];
@@ -148,7 +149,8 @@ impl Leader {
             now: shared.now.get(),
         };
         match fence.check_claim(&shared.store, has_manifest, expected, planner).await {
-            // A log that is shorter than that of the last leader cannot tell that these records have expired. An operator can.
+            // A log that is shorter than that of the last leader cannot tell that these records have expired.
+            // An operator can.
             Err(TierError::Gap(end)) if index(end) <= shared.expired_end.get() => trim(fence, end),
             checked => checked?,
         }

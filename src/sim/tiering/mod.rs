@@ -1,9 +1,9 @@
-//! A simulation of the leaders of one tiered partition. Replaced leaders go on working, and the store delays calls, fails them, applies them
-//! late, and loses objects.
+//! A simulation of the leaders of one tiered partition. Replaced leaders go on working, and the store delays
+//! calls, fails them, applies them late, and loses objects.
 //!
-//! The fence and the planner of [`ketcd_tier`] are the broker's own. [`store`] stands for the bucket, and [`leader`] for a log and the task
-//! that makes the rounds. [`world`] makes the faults, and checks after every step that each acknowledged record which has not expired is read
-//! at its offset, and no other one.
+//! The fence and the planner of [`ketcd_tier`] are the broker's own. [`store`] stands for the bucket, and
+//! [`leader`] for a log and the task that makes the rounds. [`world`] makes the faults, and checks after
+//! every step that each acknowledged record which has not expired is read at its offset, and no other one.
 
 mod leader;
 mod store;

@@ -1,5 +1,5 @@
-//! A bucket whose calls take any number of steps. One that fails may have been applied, or is applied later. Its listings are not atomic.
-//! It throttles, refuses deletions, and loses objects.
+//! A bucket whose calls take any number of steps. One that fails may have been applied, or is applied later.
+//! Its listings are not atomic. It throttles, refuses deletions, and loses objects.
 
 use std::cell::{Cell, RefCell};
 use std::collections::{BTreeMap, BTreeSet};

@@ -49,7 +49,8 @@ pub struct Shared {
     pub now: Cell<Millis>,
     /// Retention has rightly deleted the records before this offset.
     pub expired_end: Cell<usize>,
-    /// Some leader has relied on the bucket for the records before this offset. Not even an unclean election may lose them.
+    /// Some leader has relied on the bucket for the records before this offset. Not even an unclean election
+    /// may lose them.
     pub evicted_end: Cell<usize>,
     pub counters: RefCell<Counters>,
 }
@@ -311,7 +312,8 @@ impl World {
         names
     }
 
-    /// Removes the newest manifests, or all. A new leader must not take the remote segments that only those listed for orphans.
+    /// Removes the newest manifests, or all. A new leader must not take the remote segments that only those
+    /// listed for orphans.
     fn remove_manifests(&mut self) {
         let remote_segments = self.leader().manifest.borrow().as_ref().unwrap().remote_segments.clone();
         let lost = self.between(1, LIMITS.manifests);

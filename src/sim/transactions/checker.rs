@@ -152,8 +152,8 @@ impl Checker {
         if is_allowed { Ok(()) } else { Err(format!("{}: {last:?} became {next:?}", record.id)) }
     }
 
-    /// Compares everything that readers have seen with what they may see. `seen` has the records of each partition, `offsets` the
-    /// transactions whose offsets are committed.
+    /// Compares everything that readers have seen with what they may see. `seen` has the records of each
+    /// partition, `offsets` the transactions whose offsets are committed.
     ///
     /// # Errors
     /// The difference.

@@ -236,7 +236,8 @@ impl Client {
         if self.timeouts < most { NextAction::Retry } else { self.gives_up() }
     }
 
-    /// Aborts the transaction. If it does not end, the producer continues with another epoch, and only an instance that does not get one ends.
+    /// Aborts the transaction. If it does not end, the producer continues with another epoch, and only an
+    /// instance that does not get one ends.
     fn gives_up(&mut self) -> NextAction {
         self.refusals = 0;
         self.timeouts = 0;

@@ -1,17 +1,22 @@
-//! Simulated transactions: producers, the coordinators of transactions and groups, and partitions with records.
+//! Simulated transactions: producers, the coordinators of transactions and groups, and partitions with
+//! records.
 //!
-//! The decisions are made by the real code: the shards of both coordinators with the release of their answers, the producers and
-//! transactions of a log, and the rule for refused markers. Replication, the network, clients and the sender of markers are models. One
-//! thread, virtual time, everything derived from one seed.
+//! The decisions are made by the real code: the shards of both coordinators with the release of their
+//! answers, the producers and transactions of a log, and the rule for refused markers. Replication, the
+//! network, clients and the sender of markers are models. One thread, virtual time, everything derived from
+//! one seed.
 //!
-//! - [`world`] holds the state, advances time and delivers messages; [`network`] delays, loses and repeats them;
-//! - [`coordinator`] is a partition of an internal topic with its coordinator, [`partition`] one with records;
+//! - [`world`] holds the state, advances time and delivers messages; [`network`] delays, loses and repeats
+//!   them;
+//! - [`coordinator`] is a partition of an internal topic with its coordinator, [`partition`] one with
+//!   records;
 //! - [`markers`] writes markers until every partition has its own;
 //! - [`client`] is a producer instance, [`checker`] knows what readers may see;
 //! - [`seeds`] runs many seeds and finds seeded bugs, [`scripts`] are scenarios written by hand.
 //!
-//! Two assumptions hold for the older protocol, whose transactions share an epoch. Requests of one connection arrive in their order. Only
-//! the answer to the last attempt counts. Without them Kafka's protocol is not safe either, which is the reason for KIP-890.
+//! Two assumptions hold for the older protocol, whose transactions share an epoch. Requests of one connection
+//! arrive in their order. Only the answer to the last attempt counts. Without them Kafka's protocol is not
+//! safe either, which is the reason for KIP-890.
 
 mod checker;
 mod client;
@@ -33,7 +38,8 @@ use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 const TOPIC: &str = "t";
 /// Its partitions.
 const PARTITIONS: i32 = 3;
-/// The group whose offsets the transactions commit. Each transaction commits the offset of its own partition number.
+/// The group whose offsets the transactions commit. Each transaction commits the offset of its own partition
+/// number.
 const GROUP: &str = "g";
 
 static TRANSACTIONS: LazyLock<TransactionConfig> = LazyLock::new(TransactionConfig::default);

@@ -1,4 +1,5 @@
-//! Runs many seeds, replays one seed, and searches for seeded bugs. The variables are those of the simulated cluster.
+//! Runs many seeds, replays one seed, and searches for seeded bugs. The variables are those of the simulated
+//! cluster.
 
 use std::ops::Range;
 
@@ -73,7 +74,8 @@ fn world_of(seed: u64) -> World {
             at += random.between(pause / 10, pause * 2);
         }
     }
-    // Without etcd there are no elections, and no producer ids. Most seeds have no outage, because it delays the other faults.
+    // Without etcd there are no elections, and no producer ids. Most seeds have no outage, because it delays
+    // the other faults.
     let outages = if seed % 4 == 1 { random.between(1, 4) } else { 0 };
     for _ in 0..outages {
         let from = random.below(FAULTS_END_MS);

@@ -1,4 +1,5 @@
-//! A model of the questions about damaged records that the controller asks the replicas (rule U4). It uses no random numbers.
+//! A model of the questions about damaged records that the controller asks the replicas (rule U4). It uses no
+//! random numbers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

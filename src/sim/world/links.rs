@@ -1,4 +1,5 @@
-//! A model of the probes between brokers, and of the questions of a broker that has lost etcd. It uses no random numbers.
+//! A model of the probes between brokers, and of the questions of a broker that has lost etcd. It uses no
+//! random numbers.
 
 use std::sync::Arc;
 

@@ -258,7 +258,8 @@ impl World {
             self.backlog.entry(node).or_default().push(event);
             return;
         }
-        // These change what the checker sees only through a write in etcd. Without a schedule, a script may have changed anything.
+        // These change what the checker sees only through a write in etcd. Without a schedule, a script may
+        // have changed anything.
         let changes_no_broker = self.chaos.is_some()
             && matches!(event, Event::Request { .. } | Event::Expire | Event::Reply { .. } | Event::Operate);
         let revision = self.etcd.state.revision;
@@ -453,7 +454,8 @@ impl World {
         }
     }
 
-    /// Delays the messages of a dead process: they may arrive after the next process has registered (rule L9).
+    /// Delays the messages of a dead process: they may arrive after the next process has registered
+    /// (rule L9).
     pub fn delay_what_was_sent(&mut self, id: BrokerId) {
         let sent: Vec<(u64, u64)> = self
             .queue

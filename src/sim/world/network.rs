@@ -82,8 +82,8 @@ impl World {
         }
     }
 
-    /// Before it registers, a process reads the last registration: a late registration must not overwrite what a later process
-    /// reported (rule B2).
+    /// Before it registers, a process reads the last registration: a late registration must not overwrite
+    /// what a later process reported (rule B2).
     fn compares_last_lifetime(&self, node: BrokerId, life: u64, request: &mut Request) {
         let Request::Register { txn, .. } = request else { return };
         let Some(process) = &self.nodes[&node].process else { return };
@@ -170,7 +170,8 @@ impl World {
         let end = self.etcd.history.len();
         let generation = self.etcd.generation;
         if process.generation != generation && process.image.revision <= self.etcd.state.revision {
-            // The stream ended when etcd was restored. The process opens it again at the revision of its image.
+            // The stream ended when etcd was restored. The process opens it again at the revision of its
+            // image.
             let after = self.etcd.after(process.image.revision);
             self.act(id, Some(life), |process, _, _| process.watches(after, generation));
             return self.notify(id);

@@ -1,11 +1,11 @@
-//! A restore of etcd from a backup (rule E13): brokers that notice it refuse etcd, until an operator restarts them with
-//! `etcd.accept.rollback`.
+//! A restore of etcd from a backup (rule E13): brokers that notice it refuse etcd, until an operator restarts
+//! them with `etcd.accept.rollback`.
 //!
-//! These notice it: a process whose image is newer than etcd, a process whose disk records a higher revision, and a replica whose
-//! log has a newer leader epoch than its record. A broker that was down since before the backup, or that lost its disk, cannot
-//! notice it. Neither can a broker that had seen only a few of the lost revisions, if etcd reaches the same revision again before
-//! the broker has checked often enough. So the simulated operator restarts such brokers with `etcd.accept.rollback` at once, and
-//! all others later.
+//! These notice it: a process whose image is newer than etcd, a process whose disk records a higher revision,
+//! and a replica whose log has a newer leader epoch than its record. A broker that was down since before the
+//! backup, or that lost its disk, cannot notice it. Neither can a broker that had seen only a few of the lost
+//! revisions, if etcd reaches the same revision again before the broker has checked often enough. So the
+//! simulated operator restarts such brokers with `etcd.accept.rollback` at once, and all others later.
 
 use std::collections::BTreeMap;
 
@@ -156,7 +156,8 @@ impl World {
         }
     }
 
-    /// Restarts brokers that have not noticed the restore yet, before etcd reaches the revision that they have seen.
+    /// Restarts brokers that have not noticed the restore yet, before etcd reaches the revision that they
+    /// have seen.
     pub(super) fn evidence_wears_off(&mut self) {
         if self.etcd.generation == 0 || self.chaos.is_none() {
             return;

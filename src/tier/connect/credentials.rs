@@ -35,8 +35,8 @@ pub fn of_environment(env: &BTreeMap<String, String>, prefix: &str) -> Entries {
     chosen.filter_map(|(name, value)| entry(name, value)).collect()
 }
 
-/// Reads Google's JSON key, AWS's file, a file of variables or Azure's connection string. Of several profiles it takes `profile`, else
-/// the default one.
+/// Reads Google's JSON key, AWS's file, a file of variables or Azure's connection string. Of several profiles
+/// it takes `profile`, else the default one.
 pub fn of_file(text: &str, profile: Option<&str>) -> Result<Entries, CredentialsError> {
     if text.trim_start().starts_with('{') {
         return Ok(vec![("service_account_key".to_owned(), text.replace(char::is_control, " "))]);

@@ -20,8 +20,8 @@ pub enum SetupError {
     #[error("{setting} {} {cause}", path.display())]
     CredentialsFile { setting: &'static str, path: PathBuf, cause: CredentialsError },
     #[error(
-        "there are no credentials: set remote.storage.credentials.file, or remote.storage.instance.credentials=true to ask the cloud's \
-         metadata address"
+        "there are no credentials: set remote.storage.credentials.file, or \
+         remote.storage.instance.credentials=true to ask the cloud's metadata address"
     )]
     NoCredentials,
     /// What the builder of the cloud's client says.
@@ -29,7 +29,8 @@ pub enum SetupError {
     Client { cause: String },
 }
 
-/// Why the client of a cloud cannot be built. The library's errors may have secrets, so these become [`SetupError::Client`] without them.
+/// Why the client of a cloud cannot be built. The library's errors may have secrets, so these become
+/// [`SetupError::Client`] without them.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum BuildError {
     #[error(transparent)]
@@ -39,7 +40,8 @@ pub(super) enum BuildError {
     #[error("the access key id, session token or region has a space or a special character")]
     InvalidCharacter,
     #[error(
-        "name the storage account: account_name in remote.storage.credentials.file, or the variable AZURE_STORAGE_ACCOUNT_NAME"
+        "name the storage account: account_name in remote.storage.credentials.file, or the variable \
+         AZURE_STORAGE_ACCOUNT_NAME"
     )]
     NoAccount,
     #[error("{credentials} cannot be used: {cause}")]

@@ -1,4 +1,5 @@
-//! What a bucket of S3 does with objects by itself: versioning, and lifecycle rules. `object_store` only signs these requests.
+//! What a bucket of S3 does with objects by itself: versioning, and lifecycle rules. `object_store` only
+//! signs these requests.
 
 use std::error::Error;
 use std::time::Duration;

@@ -1,7 +1,8 @@
 //! Makes the client for `remote.storage.url`, and turns its errors into lines that can be shown.
 //!
-//! Without credentials, `object_store` asks the cloud's metadata address. So the function for each cloud repeats the conditions under which
-//! the crate's builder chooses another source, and builds no client if none holds, unless `remote.storage.instance.credentials` is set.
+//! Without credentials, `object_store` asks the cloud's metadata address. So the function for each cloud
+//! repeats the conditions under which the crate's builder chooses another source, and builds no client if
+//! none holds, unless `remote.storage.instance.credentials` is set.
 
 mod credentials;
 mod error;
@@ -81,8 +82,8 @@ pub struct Connection {
 }
 
 impl Connection {
-    /// Fails if the store is a folder that has vanished. A write would create it again, on the disk below a lost volume or in a data
-    /// directory that was removed.
+    /// Fails if the store is a folder that has vanished. A write would create it again, on the disk below a
+    /// lost volume or in a data directory that was removed.
     pub(super) async fn check_folder(&self) -> object_store::Result<()> {
         let Some(folder) = self.folder.clone() else { return Ok(()) };
         match task::spawn_blocking(move || read::is_directory(&folder)).await {
@@ -234,7 +235,8 @@ impl Cloud<'_> {
         let endpoint =
             self.config.endpoint.as_deref().or_else(|| names.iter().find_map(|name| self.entry(name)));
         let is_plain = endpoint.is_some_and(|endpoint| endpoint.starts_with("http://"));
-        // On a system without CA certificates the client cannot be built otherwise, even if it never uses TLS.
+        // On a system without CA certificates the client cannot be built otherwise, even if it never uses
+        // TLS.
         let lacks_authorities = is_plain && rustls_native_certs::load_native_certs().certs.is_empty();
         ClientOptions::new()
             .with_allow_http(is_plain)
@@ -350,7 +352,8 @@ fn azure(cloud: &Cloud<'_>) -> Built {
     )
 }
 
-/// The innermost error. The outer ones have URLs and times, and most of a response's body repeats the request with its credentials.
+/// The innermost error. The outer ones have URLs and times, and most of a response's body repeats the request
+/// with its credentials.
 fn cause(error: &(dyn Error + 'static)) -> String {
     let text =
         std::iter::successors(Some(error), |error| (*error).source()).last().unwrap_or(error).to_string();

@@ -1,5 +1,5 @@
-//! Compares a leader's manifest with what the bucket has. Other programs and lifecycle rules delete objects too, so the manifest in memory
-//! proves nothing (rules R2, R7).
+//! Compares a leader's manifest with what the bucket has. Other programs and lifecycle rules delete objects
+//! too, so the manifest in memory proves nothing (rules R2, R7).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -38,16 +38,16 @@ impl Expected {
         self.copied_end > Offset::ZERO
     }
 
-    /// Whether retention has left a gap between `manifest` and the log, during an outage of the store. A new leader completes that deletion,
-    /// also if the retention was raised since.
+    /// Whether retention has left a gap between `manifest` and the log, during an outage of the store. A new
+    /// leader completes that deletion, also if the retention was raised since.
     pub fn has_expired_gap(self, manifest: &Manifest, local_start: Offset) -> bool {
         manifest.end < local_start && local_start <= self.expired_end
     }
 }
 
 impl Fence {
-    /// Fails if the manifest that [`Fence::claim`] has read lacks evicted records. Nothing may be committed then: the bucket may be an
-    /// unfinished copy, whose newer manifest would lose.
+    /// Fails if the manifest that [`Fence::claim`] has read lacks evicted records. Nothing may be committed
+    /// then: the bucket may be an unfinished copy, whose newer manifest would lose.
     pub async fn check_claim(
         &self,
         bucket: &impl Bucket,
@@ -63,12 +63,14 @@ impl Fence {
             return Ok(());
         }
 
-        // The caller has closed the gap if the metadata says that it has expired. A log from before the first copy may begin anywhere.
+        // The caller has closed the gap if the metadata says that it has expired. A log from before the first
+        // copy may begin anywhere.
         if expected.has_copy() {
             return Err(TierError::Gap(local_start));
         }
 
-        // Earlier versions have noted nothing. If their retention has left the gap, all that was copied before the log has expired too.
+        // Earlier versions have noted nothing. If their retention has left the gap, all that was copied
+        // before the log has expired too.
         let mut copied = Manifest::clone(&self.wanted);
         if let Some(unlisted) = self.last_unlisted(bucket, copied.end..local_start).await? {
             copied.end = unlisted.end;
@@ -81,15 +83,17 @@ impl Fence {
         Ok(())
     }
 
-    /// A leader continues an outdated manifest if its log begins within it. But that log may be shorter than the newest manifest, whose remote
-    /// segments are then the last copy. A trim can move the end of the manifest, so this comes first.
+    /// A leader continues an outdated manifest if its log begins within it. But that log may be shorter than
+    /// the newest manifest, whose remote segments are then the last copy. A trim can move the end of the
+    /// manifest, so this comes first.
     pub fn keep_unlisted_if_outdated(&mut self, expected: Expected) {
         if self.wanted.end < expected.copied_end {
             self.keep_unlisted_remote_segments();
         }
     }
 
-    /// Stands for the remote segments in a `gap`, which a lost manifest may have listed, with the age of the last one.
+    /// Stands for the remote segments in a `gap`, which a lost manifest may have listed, with the age of the
+    /// last one.
     async fn last_unlisted(
         &self,
         bucket: &impl Bucket,
@@ -111,7 +115,8 @@ impl Fence {
         Ok(Some(RemoteSegment { largest_timestamp, ..RemoteSegment::unknown(gap) }))
     }
 
-    /// Asks the store for the objects with these `offsets`, and returns the offset before which the log may evict them.
+    /// Asks the store for the objects with these `offsets`, and returns the offset before which the log may
+    /// evict them.
     pub async fn verify(&mut self, bucket: &impl Bucket, offsets: Range<Offset>) -> TierResult<Offset> {
         if mutated(Mutation::R2Unverified) {
             return Ok(offsets.end);
@@ -218,7 +223,8 @@ impl Fence {
         Ok(listed)
     }
 
-    /// Looks for missing objects and for orphans, if there is a reason to. Missing objects are one, because they may come back.
+    /// Looks for missing objects and for orphans, if there is a reason to. Missing objects are one, because
+    /// they may come back.
     pub async fn compare_with_listing(&mut self, bucket: &impl Bucket, local_start: Offset) -> TierResult {
         if !self.is_committed() || (!self.needs_listing && self.missing.is_empty()) {
             return Ok(());

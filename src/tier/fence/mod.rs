@@ -1,9 +1,13 @@
-//! How a leader changes the manifest of a partition, although an earlier leader may still run. No I/O but that of its [`Bucket`].
+//! How a leader changes the manifest of a partition, although an earlier leader may still run. No I/O but
+//! that of its [`Bucket`].
 //!
-//! Conditional writes are not dependable: some stores ignore the condition. The fence only needs a listing that shows finished writes.
+//! Conditional writes are not dependable: some stores ignore the condition. The fence only needs a listing
+//! that shows finished writes.
 //!
-//! 1. A new leader writes an empty *claim*, lists the manifests, and commits the highest one under its own [`Term`].
-//! 2. To *commit*, a leader writes a manifest and lists again. Unless it finds a higher term, the manifest is *confirmed*.
+//! 1. A new leader writes an empty *claim*, lists the manifests, and commits the highest one under its own
+//!    [`Term`].
+//! 2. To *commit*, a leader writes a manifest and lists again. Unless it finds a higher term, the manifest is
+//!    *confirmed*.
 //! 3. After a failure it commits under a new name, so a write that the store applies late replaces nothing.
 //!
 //! So either the old leader sees the claim, or the new one sees the old one's manifest.
@@ -27,7 +31,8 @@ use super::error::{TierError, TierResult};
 use super::manifest::{Base, Manifest, RemoteSegment, Term, Version};
 use super::store::Bucket;
 
-/// The last claims stay. The listing of a folder is not atomic: it can miss both an object that is deleted meanwhile and its successor.
+/// The last claims stay. The listing of a folder is not atomic: it can miss both an object that is deleted
+/// meanwhile and its successor.
 const CLAIMS_KEPT: usize = 8;
 
 /// How much a manifest lists itself, and how many manifests stay. The simulation has lower limits.
@@ -35,7 +40,8 @@ const CLAIMS_KEPT: usize = 8;
 pub struct Limits {
     /// With more remote segments after its base, a manifest gets a new one: see [`Manifest::base`].
     pub recent_remote_segments: usize,
-    /// So many of the last manifests stay, because a tool that copies the bucket reads an object long after it has listed it.
+    /// So many of the last manifests stay, because a tool that copies the bucket reads an object long after
+    /// it has listed it.
     pub manifests: usize,
 }
 
@@ -79,7 +85,8 @@ impl Fence {
         Self { prefix, limits, version, needs_listing: true, ..Self::default() }
     }
 
-    /// A fence for a restore. The leaders of the restored cluster have higher terms, because they begin a generation.
+    /// A fence for a restore. The leaders of the restored cluster have higher terms, because they begin a
+    /// generation.
     pub(super) async fn after_last_leader(bucket: &impl Bucket, prefix: &str) -> TierResult<Self> {
         let last = manifests(bucket, prefix).await?.pop_last().unwrap_or_default().term;
         let term = Term { count: last.count.saturating_add(1), ..last };
@@ -122,8 +129,8 @@ impl Fence {
         self.version
     }
 
-    /// Fences all earlier leaders, and reads their manifest for the first commit. Returns whether there is one. If it is lost,
-    /// [`Fence::wanted`] has what is left of it.
+    /// Fences all earlier leaders, and reads their manifest for the first commit. Returns whether there is
+    /// one. If it is lost, [`Fence::wanted`] has what is left of it.
     pub async fn claim(&mut self, bucket: &impl Bucket) -> TierResult<bool> {
         if self.confirmed.is_some() {
             return Ok(true);
@@ -151,7 +158,8 @@ impl Fence {
         Ok(true)
     }
 
-    /// The version of a new remote segment. Its objects are no orphans until [`Fence::add`] or [`Fence::abandon_upload`].
+    /// The version of a new remote segment. Its objects are no orphans until [`Fence::add`] or
+    /// [`Fence::abandon_upload`].
     pub const fn begin_upload(&mut self) -> Version {
         let version = self.next_version();
         self.uploading = Some(version);
@@ -163,7 +171,8 @@ impl Fence {
         self.request_listing();
     }
 
-    /// Adds an uploaded remote segment, whose records have these `epochs`, and whose last batch this checksum. It may replace a missing one.
+    /// Adds an uploaded remote segment, whose records have these `epochs`, and whose last batch this
+    /// checksum. It may replace a missing one.
     pub fn add(&mut self, remote_segment: RemoteSegment, epochs: &Epochs, last_crc: Option<u32>) {
         if remote_segment.end <= self.wanted.start {
             // Its records were deleted during the upload.
@@ -188,7 +197,8 @@ impl Fence {
         manifest.remote_segments.push(remote_segment);
     }
 
-    /// Puts `remote_segment` in the place of a gap, or of the remote segment that has its first offset. If that one is longer, its rest is missing.
+    /// Puts `remote_segment` in the place of a gap, or of the remote segment that has its first offset. If
+    /// that one is longer, its rest is missing.
     pub(super) fn replace(&mut self, remote_segment: RemoteSegment) {
         let manifest = Arc::make_mut(&mut self.wanted);
         manifest
@@ -294,7 +304,8 @@ impl Fence {
         }
     }
 
-    /// Lists all remote segments in a new base. It lies among them, because it becomes garbage by the same rules.
+    /// Lists all remote segments in a new base. It lies among them, because it becomes garbage by the same
+    /// rules.
     async fn write_base(&mut self, bucket: &impl Bucket) -> TierResult {
         let whole = Manifest { base: None, ..Manifest::clone(&self.wanted) };
         let name = format!("pieces/{:020}-{}.base", whole.end.get(), self.next_version());
@@ -310,14 +321,16 @@ impl Fence {
         Ok(())
     }
 
-    /// The next commit lists all remote segments itself, or in a new base. The present one stays for the earlier manifests.
+    /// The next commit lists all remote segments itself, or in a new base. The present one stays for the
+    /// earlier manifests.
     fn retire_base(&mut self) {
         if let Some(Base { name, .. }) = Arc::make_mut(&mut self.wanted).base.take() {
             self.garbage.extend(self.earlier_base.replace(format!("{}/{name}", self.prefix)));
         }
     }
 
-    /// Whether an object that is not listed is garbage. One from before a restore may have come back after the restore has missed it (rule R7).
+    /// Whether an object that is not listed is garbage. One from before a restore may have come back after
+    /// the restore has missed it (rule R7).
     fn may_delete(&self, version: Version) -> bool {
         version <= self.version && version.term.restore_generation == self.version.term.restore_generation
     }

@@ -39,7 +39,8 @@ pub async fn newest_manifest(bucket: &impl Bucket, prefix: &str) -> TierResult<O
     read_newest(bucket, prefix).await
 }
 
-/// What is left if [`newest_manifest`] has lost only its base. One [`RemoteSegment::is_unknown`] stands for the remote segments of that.
+/// What is left if [`newest_manifest`] has lost only its base. One [`RemoteSegment::is_unknown`] stands for
+/// the remote segments of that.
 pub async fn manifest_without_base(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
     let Some(newest) = newest_version(bucket, prefix).await? else { return Ok(None) };
     let Some(mut manifest) = unless_lost(read(bucket, manifest_name(prefix, newest)).await)? else {
@@ -57,7 +58,8 @@ async fn newest_version(bucket: &impl Bucket, prefix: &str) -> TierResult<Option
 
 async fn read_newest(bucket: &impl Bucket, prefix: &str) -> TierResult<Option<Manifest>> {
     let Some(newest) = newest_version(bucket, prefix).await? else {
-        // A leader commits before its first upload. Taken for an empty tier, these remote segments would be deleted as orphans (rule R7).
+        // A leader commits before its first upload. Taken for an empty tier, these remote segments would be
+        // deleted as orphans (rule R7).
         let remote_segments = list_remote_segments(bucket, prefix).await?;
         let is_new = remote_segments.is_empty() || mutated(Mutation::R7AbsentIsEmpty);
         return if is_new { Ok(None) } else { Err(TierError::NoManifest(prefix.to_owned())) };

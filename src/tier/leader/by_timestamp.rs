@@ -1,4 +1,5 @@
-//! Finds offsets by timestamp in the bucket. The manifest and the index of a remote segment lead to one block.
+//! Finds offsets by timestamp in the bucket. The manifest and the index of a remote segment lead to one
+//! block.
 
 use std::ops::Range;
 use std::sync::Arc;

@@ -1,7 +1,7 @@
 //! Compares the log of a new leader with the bucket (rule R6).
 //!
-//! A single replica keeps its leader epoch when it loses its disk. If that disk returns, only the batches show that the bucket has other
-//! records at its offsets.
+//! A single replica keeps its leader epoch when it loses its disk. If that disk returns, only the batches
+//! show that the bucket has other records at its offsets.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -31,7 +31,8 @@ impl TierLeader {
         }))
     }
 
-    /// Compares the log before `end` with `manifest`, and with the last copied batch if the manifest has no checksum of it.
+    /// Compares the log before `end` with `manifest`, and with the last copied batch if the manifest has no
+    /// checksum of it.
     pub async fn compare_with_bucket(
         self: &Arc<Self>,
         manifest: &Manifest,
@@ -52,13 +53,15 @@ impl TierLeader {
         Ok(if was_skipped_as_lost { Comparison::Diverges } else { comparison })
     }
 
-    /// Whether the log may delete its records at `offsets`: the bucket has them, or has deleted these offsets too (rule R2).
+    /// Whether the log may delete its records at `offsets`: the bucket has them, or has deleted these offsets
+    /// too (rule R2).
     pub async fn has_copies(
         self: &Arc<Self>,
         manifest: &Manifest,
         offsets: Range<Offset>,
     ) -> Result<bool, Unusable> {
-        // Retention and trims delete from the start, so they also apply to what an older disk has at these offsets.
+        // Retention and trims delete from the start, so they also apply to what an older disk has at these
+        // offsets.
         if offsets.is_empty() || offsets.end <= manifest.start {
             return Ok(true);
         }
@@ -103,7 +106,8 @@ impl TierLeader {
         transfer(&self.storage, download).await
     }
 
-    /// Repeats `ask` on the store's threads, and shows its failures in health. `None` if this broker resigns first.
+    /// Repeats `ask` on the store's threads, and shows its failures in health. `None` if this broker resigns
+    /// first.
     async fn until_store_responds<T, F>(
         self: &Arc<Self>,
         ask: impl Fn(Arc<Self>) -> F + Send + 'static,

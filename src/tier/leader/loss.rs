@@ -1,4 +1,5 @@
-//! Records that only the bucket should have, and that cannot be read there: how they are reported, and given up.
+//! Records that only the bucket should have, and that cannot be read there: how they are reported, and given
+//! up.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -118,7 +119,8 @@ impl TierLeader {
         Ok(())
     }
 
-    /// The evicted remote segments that are missing or damaged. A gap counts as a remote segment without objects.
+    /// The evicted remote segments that are missing or damaged. A gap counts as a remote segment without
+    /// objects.
     fn lost_remote_segments(&self, fence: &Fence, local_start: Offset) -> Vec<RemoteSegment> {
         let manifest = fence.wanted();
         let mut lost: Vec<RemoteSegment> =

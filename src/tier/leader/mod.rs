@@ -1,5 +1,5 @@
-//! One leadership of a tiered partition. A task claims the manifest and makes the [`round`]s; requests [`read`] by the manifest that it
-//! publishes.
+//! One leadership of a tiered partition. A task claims the manifest and makes the [`round`]s; requests
+//! [`read`] by the manifest that it publishes.
 
 mod by_timestamp;
 mod compare;
@@ -119,7 +119,8 @@ pub struct TierFailure {
 }
 
 impl TierFailure {
-    /// Updates what is `known` after an attempt that `began` at that time, and has ended with or without an `error`.
+    /// Updates what is `known` after an attempt that `began` at that time, and has ended with or without an
+    /// `error`.
     pub fn note(known: &mut Option<Self>, error: Option<TierError>, began: Duration) {
         let since = known.as_ref().map_or(began, |failure| failure.since);
         *known = error.map(|error| Self { error, since });

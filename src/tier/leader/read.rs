@@ -27,8 +27,9 @@ pub(super) struct Loaded {
 }
 
 impl TierLeader {
-    /// As [`Log::read`](ketcd_log::Log::read) for an offset before the local log, with the aborted transactions among the records. Reads
-    /// from one block. While that is downloaded the result is pending, and afterwards the fetches of the partition are woken.
+    /// As [`Log::read`](ketcd_log::Log::read) for an offset before the local log, with the aborted
+    /// transactions among the records. Reads from one block. While that is downloaded the result is pending,
+    /// and afterwards the fetches of the partition are woken.
     pub fn read(
         &self,
         from: Offset,
@@ -42,7 +43,8 @@ impl TierLeader {
         let mut read = Read::default();
         let mut aborted = Vec::new();
         if let Some(records) = batches.get(bytes).filter(|records| !records.is_empty()) {
-            // With a slice, a client that does not read its response would hold the whole block outside of the cache's budget.
+            // With a slice, a client that does not read its response would hold the whole block outside of
+            // the cache's budget.
             read.chunks.push(Bytes::copy_from_slice(records));
             read.size_bytes = records.len();
             read.cursor = Some(ReadCursor::at(next));
@@ -181,7 +183,8 @@ async fn download(storage: Arc<RemoteStorage>, name: String, block: Block) -> Ti
     transfer(&storage, block.download(&storage.store, &name)).await
 }
 
-/// Makes a download in its turn. An object counts as missing only in the right bucket, because an operator may give up its records.
+/// Makes a download in its turn. An object counts as missing only in the right bucket, because an operator
+/// may give up its records.
 pub(super) async fn transfer<T>(
     storage: &RemoteStorage,
     download: impl Future<Output = TierResult<T>>,

@@ -1,5 +1,5 @@
-//! How many blocks are downloaded ahead of the readers of a partition. They hide the latency of the store from a fast reader, but would
-//! leave the cache before a slow one gets there. Pure.
+//! How many blocks are downloaded ahead of the readers of a partition. They hide the latency of the store
+//! from a fast reader, but would leave the cache before a slow one gets there. Pure.
 
 use std::collections::VecDeque;
 use std::ops::Range;
@@ -10,7 +10,8 @@ use ketcd_base::types::Offset;
 const BLOCKS_MAX: usize = 8;
 /// No block is downloaded that its reader would reach later than this.
 const HORIZON: Duration = Duration::from_secs(8);
-/// The factor by which the number grows with each finished block. A consumer is fast while it fills its buffer.
+/// The factor by which the number grows with each finished block. A consumer is fast while it fills its
+/// buffer.
 const GROWTH: usize = 3;
 const READERS_MAX: usize = 8;
 

@@ -1,5 +1,5 @@
-//! The task of a leader: it claims the manifest, then carries out the [plan](crate::plan) in rounds. A round without work touches
-//! neither the store nor the disk.
+//! The task of a leader: it claims the manifest, then carries out the [plan](crate::plan) in rounds. A round
+//! without work touches neither the store nor the disk.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -51,7 +51,8 @@ struct Rounds<'a> {
     local: Local,
     /// The offsets that `local.uncopied` is about.
     summarized: Option<Range<Offset>>,
-    /// How the log relates to the manifest. Decided once: a log that was too short would grow past the manifest's end.
+    /// How the log relates to the manifest. Decided once: a log that was too short would grow past the
+    /// manifest's end.
     compared: Option<Comparison>,
     /// An upload that the next round continues.
     interrupted: Option<Box<RemoteSegmentWriter>>,
@@ -206,7 +207,8 @@ impl Rounds<'_> {
         }
     }
 
-    /// The offsets to upload. An interrupted upload of other ones ends, for example because its records have expired.
+    /// The offsets to upload. An interrupted upload of other ones ends, for example because its records have
+    /// expired.
     async fn next_remote_segment(&mut self) -> TierResult<Option<Range<Offset>>> {
         let store = self.leader.storage.store.config();
         let fence = self.leader.fence.lock().await;
@@ -299,7 +301,8 @@ impl Rounds<'_> {
         };
         leader.status.lock().oldest_uncopied_ms = oldest_ms;
 
-        // The earliest time jumps forward when the brokers' clocks are compared, which would make these records look old.
+        // The earliest time jumps forward when the brokers' clocks are compared, which would make these
+        // records look old.
         let now = leader.storage.clock.latest_ms();
         let arrived_ms = match oldest_ms {
             Some(oldest_ms) if self.compared.is_none() && leader.is_inherited(uncopied.start) => {
@@ -341,7 +344,8 @@ impl TierLeader {
         self.end_at_election.is_none_or(|end| offset < end)
     }
 
-    /// Removes the records before the manifest's start from the log, as far as the bucket or the metadata accounts for them.
+    /// Removes the records before the manifest's start from the log, as far as the bucket or the metadata
+    /// accounts for them.
     async fn remove_expired(&self) {
         let Some(progress) = self.progress() else { return };
         let start = progress.allowed_start(self.expected().expired_end);
@@ -369,7 +373,10 @@ impl TierLeader {
         let listed = fence.compare_with_listing(store, self.log.log_start_offset()).await;
         let remote_segments = fence.missing().count();
         if remote_segments > known {
-            warn!(partition = %self.log.partition(), remote_segments, "remote segments are missing in the bucket: those that the log has are uploaded again");
+            warn!(
+                partition = %self.log.partition(), remote_segments,
+                "remote segments are missing in the bucket: those that the log has are uploaded again"
+            );
         }
         self.note_loss(&fence);
 

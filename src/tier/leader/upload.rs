@@ -1,4 +1,5 @@
-//! Copies records of the log into a remote segment. They are sent from the mapped segment, so an upload needs little memory.
+//! Copies records of the log into a remote segment. They are sent from the mapped segment, so an upload needs
+//! little memory.
 
 use std::ops::Range;
 
@@ -13,7 +14,8 @@ use crate::remote_segment_writer::RemoteSegmentWriter;
 
 impl TierLeader {
     pub(super) async fn begin_upload(&self, offsets: Range<Offset>) -> TierResult<Box<RemoteSegmentWriter>> {
-        // ORDER: if segments are deleted meanwhile, and their transactions with them, the read of the records fails.
+        // ORDER: if segments are deleted meanwhile, and their transactions with them, the read of the records
+        // fails.
         let aborted = self.log.aborted_transactions(offsets.start, offsets.end).await?;
         let snapshot = self.log.producer_snapshot_at(offsets.end).await?;
 
@@ -44,7 +46,8 @@ impl TierLeader {
         writer.upload.abort(&self.storage.store).await;
     }
 
-    /// Reads the next block from the log into `writer`. Returns false if compaction has removed the last offsets before the topic was tiered.
+    /// Reads the next block from the log into `writer`. Returns false if compaction has removed the last
+    /// offsets before the topic was tiered.
     async fn add_next_block(&self, writer: &mut RemoteSegmentWriter) -> TierResult<bool> {
         let options = ReadOptions {
             max_bytes: BLOCK_BYTES,

@@ -19,7 +19,8 @@ const LOOPBACK: &str = "127.0.0.1";
 /// Starts Apache Kafka with the arguments of `ketcd dev`.
 const KAFKA: &str = "tests/setup/kafka-node.sh";
 
-/// A broker process, which keeps its port and its data over restarts. Signals and output are those of its [`Process`].
+/// A broker process, which keeps its port and its data over restarts. Signals and output are those of its
+/// [`Process`].
 pub struct Broker {
     process: Process,
     host: String,
@@ -30,14 +31,17 @@ pub struct Broker {
 }
 
 impl Broker {
-    /// The maximum of `etcd.session.ttl`. A broker renews its lease after a third, so more than [`TIMEOUT`] is always left.
+    /// The maximum of `etcd.session.ttl`. A broker renews its lease after a third, so more than [`TIMEOUT`]
+    /// is always left.
     pub const LONGEST_LEASE: Duration = Duration::from_secs(300);
-    /// For a store that neither hangs nor is cut off, so that only a busy machine delays its answers. Released versions lack this key.
+    /// For a store that neither hangs nor is cut off, so that only a busy machine delays its answers.
+    /// Released versions lack this key.
     pub const LONG_ETCD_REQUESTS: &str = "etcd.request.timeout=60s";
 
     /// Starts `ketcd dev` with more arguments and with data of its own, and waits until it serves.
     ///
-    /// `KETCD_TEST_BROKER` names another program to start. With `tests/setup/kafka-node.sh` Apache Kafka checks the tests themselves.
+    /// `KETCD_TEST_BROKER` names another program to start. With `tests/setup/kafka-node.sh` Apache Kafka
+    /// checks the tests themselves.
     pub fn start_dev(arguments: &[&str]) -> Self {
         let data = directory();
         let mut broker = Self::dev(data.path(), arguments).owning(data);
@@ -47,7 +51,8 @@ impl Broker {
         broker.started()
     }
 
-    /// Starts `ketcd dev --ephemeral`, which syncs nothing and cannot be restarted, and waits until it serves.
+    /// Starts `ketcd dev --ephemeral`, which syncs nothing and cannot be restarted, and waits until it
+    /// serves.
     pub fn start_ephemeral(arguments: &[&str]) -> Self {
         let mut broker =
             Self::dev_with(&["--ephemeral", "--set", Self::LONG_ETCD_REQUESTS]).with_long_limits();
@@ -60,8 +65,8 @@ impl Broker {
         broker.owning(parent)
     }
 
-    /// `ketcd dev` with more arguments. Like all constructors below, it does not start the process. Unless the arguments say otherwise, it
-    /// has [`Broker::with_long_limits`] and [`Broker::LONG_ETCD_REQUESTS`].
+    /// `ketcd dev` with more arguments. Like all constructors below, it does not start the process. Unless
+    /// the arguments say otherwise, it has [`Broker::with_long_limits`] and [`Broker::LONG_ETCD_REQUESTS`].
     pub fn dev(data: &Path, arguments: &[&str]) -> Self {
         let mut broker =
             Self::dev_with_defaults(data, &["--set", Self::LONG_ETCD_REQUESTS]).with_long_limits();
@@ -69,8 +74,8 @@ impl Broker {
         broker
     }
 
-    /// [`Broker::dev`] with the default lease and limits. A start waits for the end of the lease if the broker was killed before it could
-    /// store it.
+    /// [`Broker::dev`] with the default lease and limits. A start waits for the end of the lease if the
+    /// broker was killed before it could store it.
     pub fn dev_with_defaults(data: &Path, arguments: &[&str]) -> Self {
         let mut broker = Self::dev_with(&[&["--data", &*data.to_string_lossy()], arguments].concat());
         broker.data = data.to_owned();
@@ -87,7 +92,8 @@ impl Broker {
     /// Apache Kafka, whose log directory is `log` in `data`. Its script explains the arguments.
     pub fn kafka(data: &Path, arguments: &[&str]) -> Self {
         let mut broker = Self::dev_with_defaults(data, arguments);
-        // The port of its controller takes the place of the admin port, unless the arguments name another one.
+        // The port of its controller takes the place of the admin port, unless the arguments name another
+        // one.
         let controller = ["--controller".to_owned(), (broker.port + 100).to_string()];
         broker.arguments.splice(1..1, controller);
         broker.set_program(crate::repository(KAFKA));
@@ -103,8 +109,8 @@ impl Broker {
         broker
     }
 
-    /// `ketcd broker` with an etcd and more settings. Unless they say otherwise, its lease and its wait for etcd are longer than
-    /// [`TIMEOUT`]; [`crate::Etcd::revoke_lease_of`] ends a lease.
+    /// `ketcd broker` with an etcd and more settings. Unless they say otherwise, its lease and its wait for
+    /// etcd are longer than [`TIMEOUT`]; [`crate::Etcd::revoke_lease_of`] ends a lease.
     pub fn on_etcd(data: &Path, etcd: &str, settings: &[&str]) -> Self {
         let ports = Ports::reserve();
         let broker = Self::on_etcd_at(LOOPBACK, ports.first(), data, etcd, settings);
@@ -221,7 +227,8 @@ impl Broker {
         true
     }
 
-    /// Sends SIGTERM to the broker below another program ([`Broker::under`]), and returns whether it stops cleanly.
+    /// Sends SIGTERM to the broker below another program ([`Broker::under`]), and returns whether it stops
+    /// cleanly.
     pub fn stops_below(&mut self) -> bool {
         for broker in children(self.pid()) {
             kill_process(broker, Signal::TERM).ok();

@@ -22,8 +22,8 @@ impl Authority {
         Self { folder: folder.to_owned(), issuer: Issuer::new(params, key) }
     }
 
-    /// Creates `NAME.pem`, the key and the certificate of `CN=NAME` for this machine, and `NAME.key` and `NAME.crt` with one of them
-    /// each. Returns the path of the first.
+    /// Creates `NAME.pem`, the key and the certificate of `CN=NAME` for this machine, and `NAME.key` and
+    /// `NAME.crt` with one of them each. Returns the path of the first.
     pub fn identity(&self, name: &str) -> PathBuf {
         self.identity_with(name, |_| {})
     }
@@ -44,7 +44,8 @@ impl Authority {
     }
 }
 
-/// With rcgen's default, P-384, a client needs milliseconds to verify a server, and one test plays 10,000 clients on one thread.
+/// With rcgen's default, P-384, a client needs milliseconds to verify a server, and one test plays 10,000
+/// clients on one thread.
 fn new_key() -> KeyPair {
     KeyPair::generate_for(&rcgen::PKCS_ECDSA_P256_SHA256).unwrap()
 }

@@ -13,11 +13,14 @@ use crate::etcd::{self, Etcd, Host};
 use crate::network::{self, Network};
 use crate::{Broker, Java, TIMEOUT, directory, eventually, name_servers};
 
-/// The TTL of a broker's session in tests of its expiry. On a busy machine, the session of any broker may then end.
+/// The TTL of a broker's session in tests of its expiry. On a busy machine, the session of any broker may
+/// then end.
 pub const SESSION_TTL: Duration = Duration::from_secs(4);
-/// The default of `etcd.session.ttl`, and of Kafka's `broker.session.timeout.ms`. It can end during a test, but outlasts a busy machine.
+/// The default of `etcd.session.ttl`, and of Kafka's `broker.session.timeout.ms`. It can end during a test,
+/// but outlasts a busy machine.
 pub const DEFAULT_SESSION_TTL: Duration = Duration::from_secs(9);
-/// `replica.lag.time.max.ms` in tests of followers that lag. On a busy machine, any follower may then leave an ISR.
+/// `replica.lag.time.max.ms` in tests of followers that lag. On a busy machine, any follower may then leave
+/// an ISR.
 pub const REPLICA_LAG: Duration = Duration::from_secs(4);
 pub(crate) const LONG_REPLICA_LAG: Duration = Duration::from_secs(600);
 /// The keys of the cluster in etcd.
@@ -49,7 +52,8 @@ pub struct Options {
     /// [`etcd::Options::production`], for measurements.
     pub production_etcd: bool,
     pub network: Option<Network>,
-    /// Pairs of servers in the network: the first connects to the second through a proxy ([`Network::stall_proxies`]).
+    /// Pairs of servers in the network: the first connects to the second through a proxy
+    /// ([`Network::stall_proxies`]).
     pub proxies: Vec<(u8, u8)>,
     /// Whether every broker has its own disk ([`Cluster::disks`]).
     pub disks: bool,
@@ -98,7 +102,8 @@ pub struct Cluster {
 }
 
 impl Cluster {
-    /// Starts all processes and waits until every broker shows all others. The error states what this machine lacks.
+    /// Starts all processes and waits until every broker shows all others. The error states what this machine
+    /// lacks.
     pub async fn start(mut options: Options) -> Result<Self, String> {
         let mut hosts = vec![Host::default(); options.etcds];
         if let Some(network) = &mut options.network {
@@ -130,7 +135,8 @@ impl Cluster {
         Ok(cluster)
     }
 
-    /// Three brokers of Apache Kafka, with an etcd of no members. Broker 1 is also the controller, which the others need to stop.
+    /// Three brokers of Apache Kafka, with an etcd of no members. Broker 1 is also the controller, which the
+    /// others need to stop.
     pub async fn start_kafka() -> Self {
         let mut cluster = Self::without_servers().await;
         for id in 1..=3 {
@@ -146,7 +152,8 @@ impl Cluster {
         cluster
     }
 
-    /// Brokers of Apache Kafka, and a controller on the host of etcd. Of the options it takes the brokers, network, proxies and settings.
+    /// Brokers of Apache Kafka, and a controller on the host of etcd. Of the options it takes the brokers,
+    /// network, proxies and settings.
     pub async fn start_kafka_in_network(options: Options) -> Result<Self, String> {
         if let Some(why) = Java::Kafka.missing() {
             return Err(why);
@@ -292,7 +299,8 @@ impl Cluster {
         self.at(id).stop()
     }
 
-    /// Starts a killed or stopped broker, and waits until the brokers show it. While packets are dropped, it only has to serve.
+    /// Starts a killed or stopped broker, and waits until the brokers show it. While packets are dropped, it
+    /// only has to serve.
     pub async fn restart(&mut self, id: i32) {
         self.at(id).start();
         if !self.network.as_ref().is_some_and(Network::has_cuts) {
@@ -321,7 +329,8 @@ impl Cluster {
         self.etcd.revoke_lease_of(&format!("{PREFIX}brokers/live/{id}")).await;
     }
 
-    /// Waits until each running broker has a connection to all others. The session of a broker that is killed earlier has to expire.
+    /// Waits until each running broker has a connection to all others. The session of a broker that is killed
+    /// earlier has to expire.
     pub async fn until_watching(&self) {
         let running = self.running();
         let watches =
@@ -329,7 +338,8 @@ impl Cluster {
         eventually("each broker watches the others", async || running.iter().all(watches)).await;
     }
 
-    /// Drops packets from one server to another. Servers are brokers by id, and etcd members by [`Self::etcd_host`].
+    /// Drops packets from one server to another. Servers are brokers by id, and etcd members by
+    /// [`Self::etcd_host`].
     pub fn cut(&mut self, from: u8, to: u8) {
         self.network.as_mut().expect("a cluster with a network").cut(from, to);
     }
@@ -398,8 +408,8 @@ impl Cluster {
         }
     }
 
-    /// Asserts that etcd contains no leftover keys: one registration and one candidate for each broker, each with a lease,
-    /// and no other key with a lease.
+    /// Asserts that etcd contains no leftover keys: one registration and one candidate for each broker, each
+    /// with a lease, and no other key with a lease.
     pub async fn assert_etcd_is_tidy(&self) {
         eventually("etcd has no leftover keys", async || {
             let keys = self.etcd.keys(PREFIX).await;

@@ -26,7 +26,8 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Starts the main class `class` of Kafka Connect; `directory` gets the file with the settings of its log.
+    /// Starts the main class `class` of Kafka Connect; `directory` gets the file with the settings of its
+    /// log.
     pub fn start(class: &str, directory: &Path, files: &[PathBuf]) -> Self {
         let logging = directory.join("log4j2.properties");
         std::fs::write(&logging, LOGGING).expect("a directory of the test");
@@ -65,8 +66,8 @@ impl Worker {
         socket.set_read_timeout(Some(TIMEOUT))?;
         write!(
             socket,
-            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\nContent-Type: application/json\r\n\
-             Content-Length: {}\r\n\r\n{body}",
+            "{method} {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\
+             Content-Type: application/json\r\nContent-Length: {}\r\n\r\n{body}",
             body.len()
         )?;
         let mut response = String::new();

@@ -33,7 +33,8 @@ impl ControlGroup {
 
     fn create(path: PathBuf) -> Option<Self> {
         fs::create_dir(&path).ok()?;
-        // A group can be removed only after its broker has ended. In a process group of its own, the shell survives Ctrl-C.
+        // A group can be removed only after its broker has ended. In a process group of its own, the shell
+        // survives Ctrl-C.
         let script = r#"read -r _; for _ in $(seq 600); do rmdir -- "$0" && break; sleep 0.2; done"#;
         let mut shell = Command::new("sh");
         shell.args(["-c", script]).arg(&path).process_group(0);

@@ -25,7 +25,8 @@ impl FlippedBit {
     }
 }
 
-/// Flips one bit in a batch of a log, in a part that the checksum covers. `below` chooses file and position. `None` if the log is empty.
+/// Flips one bit in a batch of a log, in a part that the checksum covers. `below` chooses file and position.
+/// `None` if the log is empty.
 pub fn flip_a_bit(log: &Path, below: &mut impl FnMut(usize) -> usize) -> Option<FlippedBit> {
     let files = std::fs::read_dir(log).into_iter().flatten().flatten().map(|entry| entry.path());
     let mut files: Vec<_> =

@@ -22,7 +22,8 @@ pub enum Release {
 }
 
 impl Default for Release {
-    /// The version for tests that name none. The smoke tests choose Debian's, which takes no minutes to build.
+    /// The version for tests that name none. The smoke tests choose Debian's, which takes no minutes to
+    /// build.
     fn default() -> Self {
         match std::env::var("KETCD_TEST_ETCD").as_deref() {
             Ok("debian") => Self::Debian,
@@ -74,7 +75,8 @@ pub struct Options {
     pub arguments: Vec<String>,
     /// Whether clients use TLS; `arguments` then name the files.
     pub tls: bool,
-    /// Whether it syncs and uses all cores, as in production. Tests kill the process and not the machine, so they need neither.
+    /// Whether it syncs and uses all cores, as in production. Tests kill the process and not the machine, so
+    /// they need neither.
     pub production: bool,
 }
 
@@ -92,7 +94,8 @@ struct Member {
     ports: Ports,
 }
 
-/// An etcd with its members, which are numbered from 0. They keep their ports and their data over restarts, and are killed when dropped.
+/// An etcd with its members, which are numbered from 0. They keep their ports and their data over restarts,
+/// and are killed when dropped.
 pub struct Etcd {
     members: Vec<Member>,
     options: Options,
@@ -235,7 +238,8 @@ impl Etcd {
         self.restart().await;
     }
 
-    /// Waits until every member answers a linearizable read, which needs a leader. With TLS it only has to accept a connection.
+    /// Waits until every member answers a linearizable read, which needs a leader. With TLS it only has to
+    /// accept a connection.
     pub async fn until_it_answers(&mut self) {
         let wait = Wait::until("etcd answers");
         for number in 0..self.members() {

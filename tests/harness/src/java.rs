@@ -1,4 +1,5 @@
-//! Java programs, with options that make their start cheap. A benchmark that measures a Java program does not use these.
+//! Java programs, with options that make their start cheap. A benchmark that measures a Java program does not
+//! use these.
 
 use std::path::PathBuf;
 use std::process::Command;
@@ -65,7 +66,8 @@ impl Java {
 }
 
 impl Broker {
-    /// Starts Apache Kafka for a test, with more arguments and with data of its own, and waits until it serves.
+    /// Starts Apache Kafka for a test, with more arguments and with data of its own, and waits until it
+    /// serves.
     pub fn start_kafka(arguments: &[&str]) -> Self {
         let data = directory();
         Self::kafka(data.path(), &[&["--quick-start"], arguments].concat()).owning(data).started()

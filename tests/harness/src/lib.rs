@@ -14,7 +14,8 @@
 //! | measure | [`measure`]; [`logs`] without a broker |
 //! | choose random input that can be repeated | [`Random`] |
 //!
-//! What starts a server or creates a topic returns when every broker shows the result. A function that fails panics with what it has seen.
+//! What starts a server or creates a topic returns when every broker shows the result. A function that fails
+//! panics with what it has seen.
 #![warn(unused_crate_dependencies)]
 #![allow(clippy::disallowed_methods, reason = "the harness watches real processes in real time")]
 

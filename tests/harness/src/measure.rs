@@ -19,7 +19,8 @@ pub fn rounds() -> usize {
     std::env::var("KETCD_BENCH_ROUNDS").map_or(3, |text| text.parse().expect("a number of rounds"))
 }
 
-/// Starts `dev` of [`program()`]. `KETCD_BENCH_ARGS` are further arguments, for example `--set group.initial.rebalance.delay.ms=3000`.
+/// Starts `dev` of [`program()`]. `KETCD_BENCH_ARGS` are further arguments, for example
+/// `--set group.initial.rebalance.delay.ms=3000`.
 pub fn start_broker(data: &Path, arguments: &[&str]) -> Broker {
     start_program(program(), data, arguments)
 }
@@ -63,8 +64,8 @@ pub fn ms(elapsed: Duration) -> f64 {
     elapsed.as_secs_f64() * 1000.0
 }
 
-/// Fills the memory with pages of a file once: the host of a virtual machine must provide each page at its first use. Pages that stay free
-/// may return to the host.
+/// Fills the memory with pages of a file once: the host of a virtual machine must provide each page at its
+/// first use. Pages that stay free may return to the host.
 pub fn fill_page_cache(folder: &Path) {
     let memory = std::fs::read_to_string("/proc/meminfo").expect("Linux reports it");
     let kib = memory.lines().next().and_then(|line| line.split_whitespace().nth(1)).expect("MemTotal");

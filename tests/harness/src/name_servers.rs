@@ -1,5 +1,5 @@
-//! Two name servers at the router of a [`crate::network::Network`]. The first can stop answering: the resolver of a server then asks the
-//! second after its default of 5 s.
+//! Two name servers at the router of a [`crate::network::Network`]. The first can stop answering: the
+//! resolver of a server then asks the second after its default of 5 s.
 //!
 //! The server with the address `10.200.N.2` has the name `N.ketcd.test`.
 
@@ -35,7 +35,8 @@ struct Server {
 }
 
 impl NameServers {
-    /// Starts them in this thread's namespace, which must be that of a router. The processes that it starts from now on use them.
+    /// Starts them in this thread's namespace, which must be that of a router. The processes that it starts
+    /// from now on use them.
     pub(crate) fn start() -> Self {
         let addresses = [1, 2].map(|number| format!("{NET}.0.{number}"));
         let folder = crate::directory();
@@ -79,10 +80,12 @@ pub(crate) fn broker_settings(number: u8, port: u16, etcd: &str) -> [String; 5] 
 
 /// Moves this thread to a mount namespace in which `file` configures the resolver.
 fn replace_resolv_conf(file: &Path) -> Result<(), String> {
-    // SAFETY: only the mounts and the working directory become this thread's own; file descriptors and memory stay shared.
+    // SAFETY: only the mounts and the working directory become this thread's own; file descriptors and memory
+    // stay shared.
     unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNS) }.map_err(|error| error.to_string())?;
     network::run("mount", &["--make-rprivate", "/"])?;
-    // The copies of other tests' disks would keep their file systems in use after those tests have unmounted them.
+    // The copies of other tests' disks would keep their file systems in use after those tests have unmounted
+    // them.
     let mounts = std::fs::read_to_string("/proc/thread-self/mounts").map_err(|error| error.to_string())?;
     let of_tests = file.ancestors().nth(2).expect("the folder of all directories of this program");
     let disks = mounts.lines().filter_map(|line| line.strip_prefix("/dev/loop")?.split(' ').nth(1));
@@ -115,7 +118,8 @@ fn serve(address: &str) -> Arc<Server> {
     server
 }
 
-/// The response to a query (RFC 1035). It has an address if the question is for IPv4 and the first label of the name is a number.
+/// The response to a query (RFC 1035). It has an address if the question is for IPv4 and the first label of
+/// the name is a number.
 fn response(query: &[u8]) -> Option<Vec<u8>> {
     let name_length = query.get(HEADER..)?.iter().position(|byte| *byte == 0)? + 1;
     let question = query.get(HEADER..HEADER + name_length + A_IN.len())?;

@@ -1,4 +1,5 @@
-//! Which parts of files are in memory. After an eviction, these are the parts that were read or written since.
+//! Which parts of files are in memory. After an eviction, these are the parts that were read or written
+//! since.
 
 use std::fs::File;
 use std::path::Path;
@@ -29,7 +30,8 @@ pub fn can_evict() -> bool {
     cached_bytes(&file) == 0
 }
 
-/// The bytes of a file that are in the page cache. The hole at the end of an active segment does not count, because no disk reads it.
+/// The bytes of a file that are in the page cache. The hole at the end of an active segment does not count,
+/// because no disk reads it.
 pub fn cached_bytes(path: &Path) -> usize {
     let file = File::open(path).expect("a file of the test");
     let length = seek(&file, SeekFrom::Hole(0)).unwrap_or(0) as usize;

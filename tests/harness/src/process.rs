@@ -28,7 +28,8 @@ struct Output {
     more: Condvar,
 }
 
-/// A server that ran, runs or may run again. It is killed when dropped, and a failing test shows its last lines.
+/// A server that ran, runs or may run again. It is killed when dropped, and a failing test shows its last
+/// lines.
 pub struct Process {
     name: String,
     /// A program that runs it, with its arguments.
@@ -115,8 +116,8 @@ impl Process {
         kill_process(pid, signal).expect("a child can be signalled");
     }
 
-    /// Sends SIGSTOP: connections stay open, and nothing is answered. Returns when all threads have stopped, because on a busy machine some
-    /// run on for a while.
+    /// Sends SIGSTOP: connections stay open, and nothing is answered. Returns when all threads have stopped,
+    /// because on a busy machine some run on for a while.
     pub fn freeze(&self) {
         self.signal(Signal::STOP);
         self.is_frozen.store(true, Ordering::Relaxed);
@@ -192,7 +193,8 @@ impl Process {
         }
     }
 
-    /// The first wanted line after the first `from`. If there is none, this waits for more output, but at most for `limit`.
+    /// The first wanted line after the first `from`. If there is none, this waits for more output, but at
+    /// most for `limit`.
     pub(crate) fn find_line(
         &self,
         from: usize,
@@ -207,7 +209,8 @@ impl Process {
         })
     }
 
-    /// A figure of `/proc/PID/status` in bytes: `VmRSS` is all resident memory, `RssAnon` that without mapped files.
+    /// A figure of `/proc/PID/status` in bytes: `VmRSS` is all resident memory, `RssAnon` that without mapped
+    /// files.
     pub fn memory_bytes(&self, figure: &str) -> usize {
         let status =
             std::fs::read_to_string(format!("/proc/{}/status", self.pid())).expect("the process runs");
@@ -229,8 +232,9 @@ impl Process {
         threads.iter().map(|thread| read_bytes_of(thread)).sum()
     }
 
-    /// Waits for a moment in which all threads sleep: the process has done what it can without a timer or an event from outside. A thread
-    /// that waits for the processor or for a real disk does not sleep, so this also holds on a busy machine.
+    /// Waits for a moment in which all threads sleep: the process has done what it can without a timer or an
+    /// event from outside. A thread that waits for the processor or for a real disk does not sleep, so this
+    /// also holds on a busy machine.
     pub fn wait_until_asleep(&self) {
         // The threads are read one after another. If two looks agree, none has run between them.
         eventually_blocking("all threads sleep", || {
@@ -331,7 +335,8 @@ pub fn children(pid: u32) -> Vec<Pid> {
     children.split_whitespace().filter_map(|child| Pid::from_raw(child.parse().ok()?)).collect()
 }
 
-/// Whether a process has ended and closed its files; it may still be a zombie. Its first thread is one before the others have ended.
+/// Whether a process has ended and closed its files; it may still be a zombie. Its first thread is one before
+/// the others have ended.
 pub fn is_gone(pid: Pid) -> bool {
     let stat = std::fs::read_to_string(format!("/proc/{}/stat", pid.as_raw_nonzero())).unwrap_or_default();
     let fields: Vec<_> = fields_after_name(&stat).collect();

@@ -8,7 +8,8 @@ use std::time::Duration;
 
 use crate::{REQUEST_TIMEOUT, TIMEOUT};
 
-/// A command that hangs must fail its test, or the output of that is never shown. One command may wait for several things in turn.
+/// A command that hangs must fail its test, or the output of that is never shown. One command may wait for
+/// several things in turn.
 const COMMAND_TIMEOUT: Duration = TIMEOUT.saturating_mul(5);
 
 /// The program that cargo has built beside this test or benchmark.
@@ -17,8 +18,8 @@ pub fn path() -> PathBuf {
     test.parent().and_then(|deps| deps.parent()).expect("a folder of cargo").join("ketcd")
 }
 
-/// `ketcd` without colours, and with lines of the same width in every terminal. It waits long for brokers: a test that needs the end of
-/// that wait gives `--timeout`.
+/// `ketcd` without colours, and with lines of the same width in every terminal. It waits long for brokers: a
+/// test that needs the end of that wait gives `--timeout`.
 pub fn command() -> Command {
     let mut command = crate::process::command(path());
     command.env("NO_COLOR", "1").env("COLUMNS", "100");

@@ -1,4 +1,5 @@
-//! A second listener with SCRAM-SHA-512, for brokers and applications. The harness keeps asking the first one.
+//! A second listener with SCRAM-SHA-512, for brokers and applications. The harness keeps asking the first
+//! one.
 
 use crate::{Broker, Cluster};
 
@@ -10,7 +11,8 @@ impl Broker {
 }
 
 impl Cluster {
-    /// Restarts all brokers with the listener. The settings name the users; `{id}` in them is replaced by the broker's id.
+    /// Restarts all brokers with the listener. The settings name the users; `{id}` in them is replaced by the
+    /// broker's id.
     pub async fn restart_with_sasl(&mut self, settings: &[&str]) {
         for (id, broker) in &mut self.brokers {
             assert!(broker.stop().success());

@@ -17,7 +17,8 @@ pub fn run_in_network<F: Future<Output = ()>>(scenario: impl FnOnce(Network) -> 
     in_network(scenario).unwrap_or_else(|why| skip(&why));
 }
 
-/// Runs a scenario in a new network namespace at once, without a weight. The error says that the machine does not allow that.
+/// Runs a scenario in a new network namespace at once, without a weight. The error says that the machine does
+/// not allow that.
 pub fn in_network<F: Future<Output: Send>>(
     scenario: impl FnOnce(Network) -> F + Send,
 ) -> Result<F::Output, String> {

@@ -1,8 +1,8 @@
 //! Real share consumers: `ShareWorker.java` and `share_worker.py`.
 //!
-//! A worker releases the offsets that end in 3 at their first delivery, rejects those that end in 7, and accepts the others. It prints
-//! `got PARTITION OFFSET COUNT` for each delivery, and the same with `done` when the broker has confirmed an acceptance or a rejection. It
-//! leaves its group when its input ends.
+//! A worker releases the offsets that end in 3 at their first delivery, rejects those that end in 7, and
+//! accepts the others. It prints `got PARTITION OFFSET COUNT` for each delivery, and the same with `done`
+//! when the broker has confirmed an acceptance or a rejection. It leaves its group when its input ends.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io::{BufRead as _, BufReader};
@@ -43,7 +43,8 @@ pub struct Worker {
 }
 
 impl Worker {
-    /// Apache Kafka's client in `groups[0]`, and librdkafka in `groups[1]`. The error says what is not installed.
+    /// Apache Kafka's client in `groups[0]`, and librdkafka in `groups[1]`. The error says what is not
+    /// installed.
     pub fn both(
         bootstrap: &str,
         groups: [&str; 2],

@@ -27,8 +27,8 @@ pub enum Server {
 }
 
 impl Server {
-    /// Starts an empty server, with its default interval of progress notifications unless one is given. The error says that this kind
-    /// is not installed.
+    /// Starts an empty server, with its default interval of progress notifications unless one is given. The
+    /// error says that this kind is not installed.
     pub async fn start(kind: Kind, progress: Option<Duration>) -> Result<Self, String> {
         let (release, flag) = match kind {
             Kind::Embedded => return Ok(Self::start_embedded(progress).await),

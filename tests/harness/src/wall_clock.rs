@@ -9,7 +9,8 @@ pub struct WallClock {
 }
 
 impl WallClock {
-    /// The process has this clock from its next start on, for as long as `file` exists. The error says that the library is missing.
+    /// The process has this clock from its next start on, for as long as `file` exists. The error says that
+    /// the library is missing.
     pub fn of(process: &mut Process, file: PathBuf) -> Result<Self, String> {
         let library = format!("/usr/lib/{}-linux-gnu/faketime/libfaketimeMT.so.1", std::env::consts::ARCH);
         std::fs::metadata(&library).map_err(|_| "libfaketime is missing: run tests/setup/faketime.sh")?;

@@ -1,4 +1,5 @@
-//! Limits how many tests that need the processor run at once, in all test programs of the machine. Tests that mostly wait take no weight.
+//! Limits how many tests that need the processor run at once, in all test programs of the machine. Tests that
+//! mostly wait take no weight.
 
 use std::os::linux::net::SocketAddrExt as _;
 use std::os::unix::net::{SocketAddr, UnixDatagram};
@@ -25,8 +26,8 @@ impl Weight {
     /// Waits until the machine has room. A test takes one weight, before it starts anything.
     pub fn take(self) -> Permit {
         let begun = Instant::now();
-        // Only the first in the queue collects units, so that light tests do not starve a heavy one. Of each process, the test that came
-        // first competes for that place.
+        // Only the first in the queue collects units, so that light tests do not starve a heavy one. Of each
+        // process, the test that came first competes for that place.
         static PROCESS_QUEUE: FairMutex<()> = FairMutex::new(());
         let _first = PROCESS_QUEUE.lock();
         let _queue = lock_any(&["queue".to_owned()]);
@@ -39,7 +40,8 @@ impl Weight {
     }
 }
 
-/// Waits for one of these locks. A lock is the name of an abstract socket, which the kernel frees when its process ends.
+/// Waits for one of these locks. A lock is the name of an abstract socket, which the kernel frees when its
+/// process ends.
 fn lock_any(names: &[String]) -> UnixDatagram {
     let try_lock =
         |name| UnixDatagram::bind_addr(&SocketAddr::from_abstract_name(format!("ketcd-test-{name}"))?);

@@ -55,14 +55,15 @@ impl ZooKeeper {
         let home = self.home.path().display();
         let port = self.ports.first();
         let plain = format!(
-            "dataDir={home}\nclientPort={port}\nclientPortAddress={host}\nadmin.enableServer=false\nforceSync=no\n\
-             DigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=\n\
+            "dataDir={home}\nclientPort={port}\nclientPortAddress={host}\nadmin.enableServer=false\n\
+             forceSync=no\nDigestAuthenticationProvider.superDigest=super:lK75jTNcA+U9vtVEw5vB51mj/w4=\n\
              authProvider.1=org.apache.zookeeper.server.auth.SASLAuthenticationProvider\n"
         );
         let tls = format!(
             "secureClientPort={}\nsecureClientPortAddress={host}\n\
              serverCnxnFactory=org.apache.zookeeper.server.NettyServerCnxnFactory\n\
-             ssl.keyStore.location={home}/identity.pem\nssl.trustStore.location={home}/ca.pem\nssl.hostnameVerification=false\n",
+             ssl.keyStore.location={home}/identity.pem\nssl.trustStore.location={home}/ca.pem\n\
+             ssl.hostnameVerification=false\n",
             port + 1
         );
         if self.has_tls() { plain + &tls } else { plain }
@@ -82,7 +83,8 @@ impl ZooKeeper {
         format!(
             "zookeeper.connect={}:{}/kafka\nzookeeper.ssl.client.enable=true\n\
              zookeeper.clientCnxnSocket=org.apache.zookeeper.ClientCnxnSocketNetty\n\
-             zookeeper.ssl.keystore.location={home}/identity.pem\nzookeeper.ssl.truststore.location={home}/ca.pem",
+             zookeeper.ssl.keystore.location={home}/identity.pem\n\
+             zookeeper.ssl.truststore.location={home}/ca.pem",
             self.host,
             self.ports.first() + 1
         )
@@ -107,10 +109,11 @@ impl ZooKeeper {
         let address = format!("{}:{}", self.host, ports.first());
         let properties = self.file(&format!("server-{id}.properties"));
         let text = format!(
-            "broker.id={id}\nlisteners={protocol}://{address}\ninter.broker.listener.name={protocol}\nlog.dirs={}\n\
-             log.cleaner.dedupe.buffer.size=4194304\noffsets.topic.num.partitions=3\ntransaction.state.log.num.partitions=3\n\
-             group.initial.rebalance.delay.ms=0\ncontrolled.shutdown.retry.backoff.ms=100\n\
-             zookeeper.set.acl=true\nzookeeper.connection.timeout.ms=120000\nzookeeper.session.timeout.ms=60000\n{}\n{settings}\n",
+            "broker.id={id}\nlisteners={protocol}://{address}\ninter.broker.listener.name={protocol}\n\
+             log.dirs={}\nlog.cleaner.dedupe.buffer.size=4194304\noffsets.topic.num.partitions=3\n\
+             transaction.state.log.num.partitions=3\ngroup.initial.rebalance.delay.ms=0\n\
+             controlled.shutdown.retry.backoff.ms=100\nzookeeper.set.acl=true\n\
+             zookeeper.connection.timeout.ms=120000\nzookeeper.session.timeout.ms=60000\n{}\n{settings}\n",
             log_dir.display(),
             self.client_settings(),
         );

@@ -53,7 +53,8 @@ impl ColdTopic {
         (0..self.partitions).filter(|index| topic.partition(*index).unwrap().log().jobs() > 0).count()
     }
 
-    /// Blocks the storage thread until `request` has waited for longer than [`DISK_WAIT_MAX`]. `logs` is the number of logs that must be waiting.
+    /// Blocks the storage thread until `request` has waited for longer than [`DISK_WAIT_MAX`]. `logs` is the
+    /// number of logs that must be waiting.
     async fn with_slow_disk<T>(&self, logs: usize, request: impl Future<Output = T>) -> T {
         let cx = &self.broker.node().broker().cx;
         let faults = cx.log_dirs.faults(0).unwrap();

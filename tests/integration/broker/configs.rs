@@ -239,7 +239,8 @@ async fn placeholders_in_client_values_are_not_resolved() {
     assert_eq!(alter(&mut peer, TOPIC, &topic, "retention.ms", SET, Some(&value)).await, INVALID_CONFIG);
 }
 
-/// MirrorMaker 2 deletes `message.format.version`, which Kafka 4 does not have, in the same request as its other changes.
+/// MirrorMaker 2 deletes `message.format.version`, which Kafka 4 does not have, in the same request as its
+/// other changes.
 #[tokio::test]
 async fn unknown_key_can_be_deleted_together_with_other_changes() {
     let mut peer = peer().await;

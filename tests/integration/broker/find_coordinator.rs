@@ -75,7 +75,8 @@ async fn clients_cannot_produce_to_the_offsets_topic() {
     groups_are_served_to(&mut clients).await;
     let refused = produce(&mut clients, TOPIC, 0, batch(&["x"])).await;
     assert_eq!(refused.error_code, INVALID_TOPIC_EXCEPTION);
-    // Kafka accepts records from the client id `__admin_client`. They are not group records, and are skipped when groups are loaded.
+    // Kafka accepts records from the client id `__admin_client`. They are not group records, and are skipped
+    // when groups are loaded.
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &["offsets.topic.num.partitions=1"]).await;
     let mut peer = connect(&broker.address).await;

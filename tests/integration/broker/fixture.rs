@@ -17,7 +17,8 @@ use uuid::Uuid;
 
 pub use crate::broker::shared::shared;
 
-/// For timeouts whose end is not the subject. A test fails after [`TIMEOUT`], so what ends at all has not waited for this time.
+/// For timeouts whose end is not the subject. A test fails after [`TIMEOUT`], so what ends at all has not
+/// waited for this time.
 pub const LONG_MS: i32 = 600_000;
 
 /// The keys of the times after which a broker gives up on a replica, a member or the lock of a record.
@@ -37,7 +38,8 @@ pub fn long_times() -> impl Iterator<Item = String> {
     TIMEOUT_KEYS.iter().map(|key| format!("{key}={LONG_MS}")).chain(etcd)
 }
 
-/// The configuration of a test broker with the data directory `data`; `keys` are further `key=value` settings.
+/// The configuration of a test broker with the data directory `data`; `keys` are further `key=value`
+/// settings.
 pub fn config(data: &Path, keys: &[&str]) -> config::Config {
     config::load(&options(data, keys)).expect("a configuration without errors")
 }
@@ -71,7 +73,8 @@ pub struct OwnBroker {
 }
 
 impl OwnBroker {
-    /// Starts a broker with the data directory `data`, which a later broker can reuse, and waits until it serves its partitions.
+    /// Starts a broker with the data directory `data`, which a later broker can reuse, and waits until it
+    /// serves its partitions.
     pub async fn start(data: &Path, keys: &[&str]) -> Self {
         let started = Self::start_with(config(data, keys)).await;
         for partition in started.node.broker().cx.partitions.all() {
@@ -150,7 +153,8 @@ pub async fn create_topic(
     made
 }
 
-/// Waits until the broker has begun to lead a partition. A fetch without `max_wait_ms` waits only 100 ms for that.
+/// Waits until the broker has begun to lead a partition. A fetch without `max_wait_ms` waits only 100 ms for
+/// that.
 pub async fn is_served(peer: &mut BrokerConn, topic: &str, partition: i32) {
     let wait = Wait::until("the partition is served");
     loop {

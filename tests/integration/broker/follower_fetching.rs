@@ -16,7 +16,8 @@ const OFFSET_NOT_AVAILABLE: i16 = 78;
 /// From the first version with racks to the last that identifies topics by name.
 const WITH_RACKS: std::ops::RangeInclusive<i16> = 11..=12;
 
-/// Each broker has its own rack. A follower's fetch may wait longer than any test, so an earlier response was caused by new data.
+/// Each broker has its own rack. A follower's fetch may wait longer than any test, so an earlier response was
+/// caused by new data.
 const ZONES: [&str; 4] = [
     "broker.rack=zone-{id}",
     "replica.selector.class=RackAwareReplicaSelector",

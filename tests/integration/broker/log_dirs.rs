@@ -49,7 +49,8 @@ impl Disks {
         self.peer.call(&request).await.unwrap().results[0].partitions[0].error_code
     }
 
-    /// The log directories that contain partition 0 of a topic: their numbers, and whether the log is a future replica.
+    /// The log directories that contain partition 0 of a topic: their numbers, and whether the log is a
+    /// future replica.
     async fn places(&mut self, topic: &str) -> Vec<(usize, bool)> {
         let response = self.peer.call(&DescribeLogDirsRequest::default().with_topics(None)).await.unwrap();
         let mut places = Vec::new();

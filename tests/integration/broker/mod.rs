@@ -1,4 +1,5 @@
-//! End-to-end tests of a broker in the test process: raw frames and typed requests over TCP, one module per API.
+//! End-to-end tests of a broker in the test process: raw frames and typed requests over TCP, one module per
+//! API.
 
 pub mod fixture;
 pub mod member;

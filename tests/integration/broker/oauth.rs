@@ -1,4 +1,5 @@
-//! A broker with OAUTHBEARER, and a token provider that changes its keys, fails, redirects, or has a private authority.
+//! A broker with OAUTHBEARER, and a token provider that changes its keys, fails, redirects, or has a private
+//! authority.
 
 use std::path::Path;
 use std::sync::Arc;
@@ -25,7 +26,8 @@ use tokio_rustls::TlsAcceptor;
 
 use crate::broker::fixture::{self, OwnBroker};
 
-/// Serves a key set at `/keys`. `/old/keys` redirects to it, `/loop` to itself. `/token` is for the client `app` with the secret `one`.
+/// Serves a key set at `/keys`. `/old/keys` redirects to it, `/loop` to itself. `/token` is for the client
+/// `app` with the secret `one`.
 struct Provider {
     url: String,
     state: Arc<Mutex<State>>,
@@ -247,7 +249,8 @@ async fn command_gets_its_token_with_the_client_credentials_of_its_file() {
     let (broker, _data) = start(&provider.settings("/keys")).await;
 
     let common = format!(
-        "bootstrap.servers={}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\nsasl.oauthbearer.token.endpoint.url={}/token\n",
+        "bootstrap.servers={}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism=OAUTHBEARER\n\
+         sasl.oauthbearer.token.endpoint.url={}/token\n",
         broker.node().listeners()[1].address,
         provider.url
     );
@@ -260,9 +263,11 @@ async fn command_gets_its_token_with_the_client_credentials_of_its_file() {
 
     for login in [
         "sasl.oauthbearer.method=oidc\nsasl.oauthbearer.client.id=app\nsasl.oauthbearer.client.secret=one",
-        "sasl.oauthbearer.client.credentials.client.id=app\nsasl.oauthbearer.client.credentials.client.secret=one",
+        "sasl.oauthbearer.client.credentials.client.id=app\n\
+         sasl.oauthbearer.client.credentials.client.secret=one",
         "sasl.jaas.config=OAuthBearerLoginModule required oauth.client.id=app oauth.client.secret=one;",
-        "sasl.jaas.config=OAuthBearerLoginModule required clientId=app clientSecret=one scope='a b' oauth.audience=kafka extension_pool=p;",
+        "sasl.jaas.config=OAuthBearerLoginModule required clientId=app clientSecret=one scope='a b' \
+         oauth.audience=kafka extension_pool=p;",
     ] {
         list_topics(login).await.ok();
     }

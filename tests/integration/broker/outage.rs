@@ -7,7 +7,8 @@ use ketcd::protocol::error::ErrorCode;
 use crate::broker::fixture::is_served;
 use crate::broker::replicas::{ThreeBrokers, create, in_sync};
 
-/// The results of a write with acks=1 and of one with acks=all, on brokers with this value of `etcd.outage.acks1`.
+/// The results of a write with acks=1 and of one with acks=all, on brokers with this value of
+/// `etcd.outage.acks1`.
 async fn writes_after_the_lease(acks1: &str) -> Vec<i16> {
     let mut trio =
         ThreeBrokers::start_with(&["etcd.session.ttl=9s", &format!("etcd.outage.acks1={acks1}")]).await;

@@ -101,7 +101,8 @@ async fn batch_after_a_refused_batch_is_refused_too() {
         CreatePartitionsTopic::default().with_name(named(&topic.name)).with_count(2).with_assignments(None);
     let request = CreatePartitionsRequest::default().with_topics(vec![wanted]).with_timeout_ms(LONG_MS);
     assert_eq!(peer.call_at(&request, 3).await.unwrap().results[0].error_code, 0);
-    // The client sent this batch before it got the error for the first one; the broker has no state of the producer.
+    // The client sent this batch before it got the error for the first one; the broker has no state of the
+    // producer.
     let response = produce(&mut peer, &topic.name, 1, batch(1, "b")).await;
     assert_eq!(response.error_code, NOT_LEADER_OR_FOLLOWER);
     for (sequence, value) in [(0, "a"), (1, "b")] {
@@ -109,7 +110,8 @@ async fn batch_after_a_refused_batch_is_refused_too() {
     }
     let fetched = fetch(&mut peer, &topic.name, 1, 0).await;
     assert_eq!(values_of(fetched.records.as_ref()), ["a", "b"]);
-    // On a partition with records a producer may start with any sequence, because its earlier state may have expired.
+    // On a partition with records a producer may start with any sequence, because its earlier state may have
+    // expired.
     assert_eq!(produce(&mut peer, &topic.name, 0, batch(7, "c")).await.error_code, 0);
 }
 

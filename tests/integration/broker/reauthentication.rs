@@ -1,6 +1,7 @@
 //! The connections of brokers and commands outlive `connections.max.reauth.ms`.
 //!
-//! A stall of the machine can delay a request until its session has expired. The tests then begin again with a new connection.
+//! A stall of the machine can delay a request until its session has expired. The tests then begin again with
+//! a new connection.
 
 use std::time::{Duration, Instant};
 

@@ -1,4 +1,5 @@
-//! Several brokers with one store: replica placement, reassignments, elections, brokers that are down, topic deletion.
+//! Several brokers with one store: replica placement, reassignments, elections, brokers that are down, topic
+//! deletion.
 
 use std::collections::BTreeSet;
 use std::os::unix::fs::FileExt as _;
@@ -479,7 +480,8 @@ async fn leadership_moves_while_deletion_of_many_partitions_is_blocked() {
     trio.stop().await;
 }
 
-/// Flips one bit in a sealed segment of the leader. The other replicas have the record, from which the leader restores it.
+/// Flips one bit in a sealed segment of the leader. The other replicas have the record, from which the leader
+/// restores it.
 #[tokio::test]
 async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_another_replica() {
     let keys =
@@ -497,7 +499,8 @@ async fn damaged_records_that_were_found_are_not_served_and_are_restored_from_an
     let good = std::fs::read(&path).unwrap();
     let file = std::fs::File::options().write(true).open(&path).unwrap();
     file.write_all_at(&[good[300_000] ^ 1], 300_000).unwrap();
-    // Only the first read of a sealed segment checks it, and a follower may have made that one. The scrub finds the damage in either case.
+    // Only the first read of a sealed segment checks it, and a follower may have made that one. The scrub
+    // finds the damage in either case.
     eventually("the damaged broker gives up the leadership", async || {
         partition(&mut peer, &name).await.leader_id.0 != 0
     })

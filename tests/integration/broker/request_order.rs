@@ -1,4 +1,5 @@
-//! Pipelined requests take effect in order. Kafka guarantees this by starting each request after the response to the previous one.
+//! Pipelined requests take effect in order. Kafka guarantees this by starting each request after the response
+//! to the previous one.
 
 use bytes::Buf;
 use harness::client::{

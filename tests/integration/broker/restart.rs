@@ -115,7 +115,8 @@ async fn stop_sends_response_to_parked_fetch() {
 const NOT_LEADER_OR_FOLLOWER: i16 = 6;
 const LEADER_NOT_AVAILABLE: i16 = 5;
 
-/// A log that cannot be recovered before this is dropped: its segment is replaced by a FIFO, whose opening waits for a writer.
+/// A log that cannot be recovered before this is dropped: its segment is replaced by a FIFO, whose opening
+/// waits for a writer.
 struct HeldLog {
     segment: PathBuf,
     original: PathBuf,
@@ -176,7 +177,8 @@ async fn log_in_recovery_does_not_delay_other_partitions_of_a_request() {
     broker.stop().await;
 }
 
-/// Leaves the offsets topic and `count` logs with two batches behind, as a kill does. Returns the folders of these logs.
+/// Leaves the offsets topic and `count` logs with two batches behind, as a kill does. Returns the folders of
+/// these logs.
 async fn unclean_logs(data: &Path, count: usize) -> Vec<String> {
     let broker = OwnBroker::start(data, &[]).await;
     let mut peer = connect(&broker.address).await;

@@ -67,12 +67,14 @@ impl SecureBroker {
         let identity = format!("ssl.keystore.location={}", authority.identity("broker").display());
         let trust = format!("ssl.truststore.location={}", folder.path().join("ca.pem").display());
         let mut keys = vec![
-            "listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://127.0.0.1:0",
+            "listeners=PLAINTEXT://127.0.0.1:0,SSL://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0,SASL_SSL://\
+             127.0.0.1:0",
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:admin;User:ann",
             "scram.initial.users=admin=secret,bob=builder",
             "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-            "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required user_ann=\"pass\";",
+            "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+             user_ann=\"pass\";",
             "ssl.client.auth=requested",
             "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/,DEFAULT",
             &identity,

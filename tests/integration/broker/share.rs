@@ -1,4 +1,5 @@
-//! Share groups: what `tests/system/clients/share.rs` cannot compare with Apache Kafka, because it needs waiting, restarts or limits.
+//! Share groups: what `tests/system/clients/share.rs` cannot compare with Apache Kafka, because it needs
+//! waiting, restarts or limits.
 
 use std::ops::Range;
 use std::path::Path;

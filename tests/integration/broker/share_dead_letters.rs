@@ -51,8 +51,9 @@ async fn letters(peer: &mut BrokerConn, group: &str) -> Vec<String> {
 
 fn letter(content: &str, name: &str, offset: i64, deliveries: i16, message: &str) -> String {
     format!(
-        "{content} __dlq.errors.topic={name} __dlq.errors.partition=0 __dlq.errors.offset={offset} __dlq.errors.group={name} \
-         __dlq.errors.delivery.count={deliveries} __dlq.errors.message=Offset {message}."
+        "{content} __dlq.errors.topic={name} __dlq.errors.partition=0 __dlq.errors.offset={offset} \
+         __dlq.errors.group={name} __dlq.errors.delivery.count={deliveries} __dlq.errors.message=Offset \
+         {message}."
     )
 }
 

@@ -11,8 +11,8 @@ use ketcd::types::TopicId;
 use crate::broker::fixture::{LONG_MS, OwnBroker, create_topic, topic};
 use crate::broker::{delete_records, problems};
 
-/// etcd is empty, the operator accepted that, and a client creates a topic with the old name: the old log belongs to another topic and is
-/// never removed.
+/// etcd is empty, the operator accepted that, and a client creates a topic with the old name: the old log
+/// belongs to another topic and is never removed.
 #[tokio::test]
 async fn stray_log_is_kept_when_its_topic_name_is_reused() {
     let data = harness::directory();
@@ -41,8 +41,8 @@ async fn stray_log_is_kept_when_its_topic_name_is_reused() {
     }
 }
 
-/// etcd is empty and the operator accepted that: the topic gets its log back, with its old name, or with a new one if another topic has
-/// the old name.
+/// etcd is empty and the operator accepted that: the topic gets its log back, with its old name, or with a
+/// new one if another topic has the old name.
 #[tokio::test]
 async fn topic_adopts_stray_log_by_topic_id() {
     for new_name in [None, Some("orders-before")] {

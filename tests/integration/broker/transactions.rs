@@ -301,7 +301,8 @@ async fn transactions_are_described_and_listed_with_filters() {
 #[tokio::test]
 async fn transaction_is_aborted_after_its_timeout() {
     const TIMEOUT_MS: i32 = 500;
-    // The transaction begins before its record is written. If it has ended in between, the test needs another one.
+    // The transaction begins before its record is written. If it has ended in between, the test needs another
+    // one.
     let (topic, id, mut producer) = eventually("a record is written within the timeout", async || {
         let topic = topic(&mut peer().await, "txn").await.name;
         let id = fresh_name("txn");

@@ -12,8 +12,8 @@ use crate::broker::wire;
 
 const VERSION: i16 = 12;
 
-/// A broker starts the requests of a connection in order, and an append does not wait for an earlier fetch. So it has read the fetch when
-/// it has appended a record that was sent after it.
+/// A broker starts the requests of a connection in order, and an append does not wait for an earlier fetch.
+/// So it has read the fetch when it has appended a record that was sent after it.
 pub struct WaitingFetch {
     socket: TcpStream,
     /// The topic for these records, and another connection that sees them.
@@ -22,7 +22,8 @@ pub struct WaitingFetch {
 }
 
 impl WaitingFetch {
-    /// Sends `request` with a `max_wait_ms` that does not end during the test, and returns when the broker has read it.
+    /// Sends `request` with a `max_wait_ms` that does not end during the test, and returns when the broker
+    /// has read it.
     pub async fn start(address: &str, request: FetchRequest) -> Self {
         let mut observer = connect(address).await;
         let topic = topic(&mut observer, "after-fetch").await.name;

@@ -29,7 +29,8 @@ pub async fn open(address: &str) -> TcpStream {
     socket
 }
 
-/// Sends `bytes` unchanged and returns the reaction. If the broker closes the connection during the write, the outcome is `Closed`.
+/// Sends `bytes` unchanged and returns the reaction. If the broker closes the connection during the write,
+/// the outcome is `Closed`.
 pub async fn exchange(socket: &mut TcpStream, bytes: &[u8]) -> Outcome {
     match in_time(socket.write_all(bytes)).await {
         Ok(()) => receive(socket).await,

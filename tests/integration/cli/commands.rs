@@ -50,8 +50,8 @@ fn topic_commands_create_list_describe_and_delete_topic() {
     assert_eq!(
         gone.stderr,
         format!(
-            "error: topic {topic:?} does not exist\n  --> {}\nhelp: create it: ketcd topic create {topic}\n      \
-             list the topics: ketcd topic list\n",
+            "error: topic {topic:?} does not exist\n  --> {}\n\
+             help: create it: ketcd topic create {topic}\n      list the topics: ketcd topic list\n",
             broker.bootstrap()
         )
     );

@@ -77,7 +77,8 @@ fn pids(ready: &Value) -> Vec<Pid> {
 #[test]
 fn command_gets_the_brokers_and_its_own_variables_and_decides_the_exit_code() {
     let laptop = Laptop(directory());
-    let script = "echo $KAFKA_NUM_PARTITIONS | ketcd topic produce t -p 2; ketcd topic consume t --from start -n 1 -b $KAFKA_BOOTSTRAP_SERVERS; exit 7";
+    let script = "echo $KAFKA_NUM_PARTITIONS | ketcd topic produce t -p 2; ketcd topic consume t --from \
+        start -n 1 -b $KAFKA_BOOTSTRAP_SERVERS; exit 7";
     for kind in KINDS {
         let (code, text) = laptop.run(&format!("ketcd dev {kind} --topic t:3 -- sh -c '{script}'"));
         assert!(code == 7 && text.starts_with("many\n"), "{kind}: {text}");
@@ -128,7 +129,10 @@ fn temporary_directory_with_a_comma_is_refused() {
 #[test]
 fn signal_goes_to_the_command_which_can_still_use_the_broker() {
     let laptop = Laptop(directory());
-    let mut running = laptop.start(r#"ketcd dev -- sh -c 'trap "ketcd topic create t && exit 5" TERM; echo; while sleep 0.1; do :; done'"#);
+    let mut running = laptop.start(concat!(
+        r#"ketcd dev -- sh -c 'trap "ketcd topic create t && exit 5" TERM; echo; while sleep 0.1; do "#,
+        r#":; done'"#,
+    ));
     running.line();
     running.signal(Signal::TERM);
     assert_eq!(running.exit_code(), Some(5));
@@ -151,7 +155,8 @@ fn signal_to_the_process_group_reaches_the_command_once() {
     let laptop = Laptop(directory());
     let mut running = start_in_own_group(&laptop, "");
 
-    // ketcd is stopped until the command has handled the signal, because two signals that come together would merge.
+    // ketcd is stopped until the command has handled the signal, because two signals that come together would
+    // merge.
     running.signal(Signal::STOP);
     kill_process_group(Pid::from_child(&running.child), Signal::TERM).unwrap();
     assert_eq!(running.line(), "TERM");

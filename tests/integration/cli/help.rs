@@ -51,7 +51,8 @@ fn examples_of_all_commands_parse() {
     }
 }
 
-/// Splits an example into words like a shell, up to a pipe, a redirection, `&&`, or three blanks before a remark.
+/// Splits an example into words like a shell, up to a pipe, a redirection, `&&`, or three blanks before a
+/// remark.
 fn words(example: &str) -> Vec<String> {
     let command = example.split("   ").next().unwrap();
     let mut words = vec![String::new()];

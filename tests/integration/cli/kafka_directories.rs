@@ -7,7 +7,8 @@ use harness::disk::checksums;
 use harness::program::ketcd;
 use harness::{Broker, directory};
 
-const KRAFT: &str = "#\n#Mon Jan 01 00:00:00 UTC 2024\nversion=1\nnode.id=1\ncluster.id=c\ndirectory.id=5L6g3nShT-eMCtK--X86sw\n";
+const KRAFT: &str = "#\n#Mon Jan 01 00:00:00 UTC 2024\nversion=1\nnode.id=1\ncluster.id=c\n\
+     directory.id=5L6g3nShT-eMCtK--X86sw\n";
 const ZOOKEEPER: &str = "version=0\nbroker.id=1\ncluster.id=c\n";
 
 fn add_log(data: &Path, name: &str) {

@@ -1,6 +1,8 @@
-//! Runs the program as a user does: help, exit codes, errors, JSON shapes, and the commands against a running broker.
+//! Runs the program as a user does: help, exit codes, errors, JSON shapes, and the commands against a running
+//! broker.
 //!
-//! Text snapshots are in `snapshots/`; `KETCD_BLESS=1 cargo test --test integration cli::` updates them (check the difference).
+//! Text snapshots are in `snapshots/`; `KETCD_BLESS=1 cargo test --test integration cli::` updates them
+//! (check the difference).
 
 mod aliases;
 mod apply;

@@ -137,7 +137,8 @@ fn owner_has_more_objects_than_one_value_of_etcd_could_name() {
     assert_eq!(prune(&broker, "a", "").lines().count(), 120);
 }
 
-/// An `apply --prune` of owner `a` that has created the topic `first`. It cannot reach its end until its output is read.
+/// An `apply --prune` of owner `a` that has created the topic `first`. It cannot reach its end until its
+/// output is read.
 fn unfinished_apply(broker: &Broker) -> Child {
     let mut command = harness::program::command();
     command.args(["apply", "-f", "-", "--prune", "--yes", "--owner", "a", "-b", &broker.bootstrap()]);

@@ -1,4 +1,5 @@
-//! `ketcd dev --tiered`, and the commands that show its topics. Those that need an S3 server are in `tests/system/tiered`.
+//! `ketcd dev --tiered`, and the commands that show its topics. Those that need an S3 server are in
+//! `tests/system/tiered`.
 
 use std::fs;
 

@@ -12,7 +12,8 @@ use crate::broker::fixture::LONG_MS;
 
 const TRANSACTIONAL: i16 = 0x10;
 
-/// Writes a record in a transaction and leaves it open. Before version 12, the request does not add the partition to the transaction.
+/// Writes a record in a transaction and leaves it open. Before version 12, the request does not add the
+/// partition to the transaction.
 async fn write(peer: &mut BrokerConn, id: &str, topic: &str, version: i16) {
     let init = InitProducerIdRequest::default()
         .with_transactional_id(Some(TransactionalId(text(id))))

@@ -7,7 +7,8 @@ fn ok(broker: &Broker, words: &str) -> String {
     broker.run(&words.split(' ').collect::<Vec<_>>()).ok()
 }
 
-/// A deleted topic `orders`: partition 0 has the records b, c and d from offset 1 on, partition 1 never had any. Two groups have read b.
+/// A deleted topic `orders`: partition 0 has the records b, c and d from offset 1 on, partition 1 never had
+/// any. Two groups have read b.
 fn with_deleted_topic() -> Broker {
     let broker = Broker::start_dev(&[]);
     ok(&broker, "config set delete.undo.ms=1h");

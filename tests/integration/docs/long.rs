@@ -1,4 +1,5 @@
-//! Follows each page in namespaces of its own, with nothing but loopback, in a copy of the repository whose program is built.
+//! Follows each page in namespaces of its own, with nothing but loopback, in a copy of the repository whose
+//! program is built.
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -83,7 +84,8 @@ fn shell(page: &Page, folder: &Path, programs: &[PathBuf]) -> Command {
         // The program is built already.
         .env("CARGO", "true")
         .env("KETCD_TIMEOUT", format!("{}s", TIMEOUT.as_secs()))
-        // Hidden blocks pass this on as KETCD_PEERS. With that name, a broker would warn of it in the outputs.
+        // Hidden blocks pass this on as KETCD_PEERS. With that name, a broker would warn of it in the
+        // outputs.
         .env("PEERS", peers())
         // Apache Kafka runs too briefly to gain from the second compiler of the JVM.
         .env("JAVA_TOOL_OPTIONS", "-XX:TieredStopAtLevel=1");

@@ -1,7 +1,9 @@
-//! Runs the commands of README.md and of the pages in `docs/` as a reader types them: in order, in one shell for each page, in a fresh copy
-//! of the repository, on a machine without other servers. It also checks links, and options that only the text names.
+//! Runs the commands of README.md and of the pages in `docs/` as a reader types them: in order, in one shell
+//! for each page, in a fresh copy of the repository, on a machine without other servers. It also checks
+//! links, and options that only the text names.
 //!
-//! [`harness::manual`] says how a page marks its blocks. [`references`] generates the tables that repeat the code.
+//! [`harness::manual`] says how a page marks its blocks. [`references`] generates the tables that repeat the
+//! code.
 
 mod long;
 mod output;

@@ -1,4 +1,5 @@
-//! Record batches with one changed byte and a corrected checksum: they are refused or stored, and everything stored can be read.
+//! Record batches with one changed byte and a corrected checksum: they are refused or stored, and everything
+//! stored can be read.
 
 use bytes::{Bytes, BytesMut};
 use harness::client::{build, fetch, list_offset, now_ms, produce, produce_values, records_of, values_of};
@@ -9,8 +10,9 @@ use ketcd::protocol::records::{BatchBuilder, batch};
 use crate::broker::fixture::{Topic, topic, topic_with};
 use crate::hostile::shared::peer;
 
-/// Error codes that Kafka may return for a batch: CORRUPT_MESSAGE, MESSAGE_TOO_LARGE, INVALID_TIMESTAMP, UNSUPPORTED_FOR_MESSAGE_FORMAT,
-/// OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH, TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_RECORD.
+/// Error codes that Kafka may return for a batch: CORRUPT_MESSAGE, MESSAGE_TOO_LARGE, INVALID_TIMESTAMP,
+/// UNSUPPORTED_FOR_MESSAGE_FORMAT, OUT_OF_ORDER_SEQUENCE_NUMBER, INVALID_PRODUCER_EPOCH,
+/// TRANSACTIONAL_ID_AUTHORIZATION_FAILED, INVALID_RECORD.
 const REFUSALS: [i16; 8] = [2, 10, 32, 43, 45, 47, 53, 87];
 
 fn changed(good: &Bytes, at: usize, to: &[u8]) -> Bytes {

@@ -1,4 +1,5 @@
-//! Invalid requests: wrong lengths, other protocols, unknown APIs, random bytes; and many valid frames at once.
+//! Invalid requests: wrong lengths, other protocols, unknown APIs, random bytes; and many valid frames at
+//! once.
 
 use std::io::ErrorKind;
 

@@ -1,5 +1,5 @@
-//! Truncated requests and requests with wrong lengths, for every API. `tests/request_guard` measures how much memory decoding them
-//! allocates.
+//! Truncated requests and requests with wrong lengths, for every API. `tests/request_guard` measures how much
+//! memory decoding them allocates.
 
 use std::time::Duration;
 
@@ -28,7 +28,8 @@ async fn subject() -> Subject {
     Subject { topic, new_name: "bad-new".to_owned(), old_name: "never-was".to_owned(), changes: false }
 }
 
-/// Sends every frame, on a new connection whenever the broker closed the last one. Returns the outcomes in order.
+/// Sends every frame, on a new connection whenever the broker closed the last one. Returns the outcomes in
+/// order.
 async fn send_all(frames: Vec<Bytes>) -> Vec<Outcome> {
     let mut outcomes = Vec::with_capacity(frames.len());
     let mut socket: Option<TcpStream> = None;
@@ -46,7 +47,8 @@ async fn send_all(frames: Vec<Bytes>) -> Vec<Outcome> {
     outcomes
 }
 
-/// Builds frames for each API and version with `make`, sends them concurrently, and passes the outcomes to `check`.
+/// Builds frames for each API and version with `make`, sends them concurrently, and passes the outcomes to
+/// `check`.
 async fn for_each_api(
     versions: impl Fn(i16, i16) -> Vec<i16>,
     make: impl Fn(&[u8]) -> Vec<Bytes>,

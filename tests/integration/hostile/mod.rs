@@ -1,4 +1,5 @@
-//! Hostile clients against a broker process. Where the test may create a control group, the broker has 512 MiB of memory.
+//! Hostile clients against a broker process. Where the test may create a control group, the broker has
+//! 512 MiB of memory.
 //!
 //! - [`bad_frames`], [`bad_batches`], [`bad_requests`]: input that no client library sends.
 //! - [`mutants`]: requests of every API with a changed count or length.

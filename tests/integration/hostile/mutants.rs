@@ -1,5 +1,5 @@
-//! Requests of every API and version with wrong counts and lengths. `tests/request_guard` measures the allocations of decoding
-//! them; here a whole broker gets them.
+//! Requests of every API and version with wrong counts and lengths. `tests/request_guard` measures the
+//! allocations of decoding them; here a whole broker gets them.
 
 use std::io::Write;
 use std::net::TcpStream;

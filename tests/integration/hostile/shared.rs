@@ -62,7 +62,8 @@ impl LimitedBroker {
         });
     }
 
-    /// Sends requests to all data threads: the allocator returns free memory to the system only when a thread works.
+    /// Sends requests to all data threads: the allocator returns free memory to the system only when a thread
+    /// works.
     fn wake_all_threads(&self) {
         let connect = |_| TcpStream::connect(self.node.bootstrap()).expect("the broker accepts connections");
         let mut sockets: Vec<TcpStream> = (0..16).map(connect).collect();

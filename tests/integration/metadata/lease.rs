@@ -32,7 +32,8 @@ async fn time_to_live(backend: &mut Backend, lease: i64) -> (i64, i64, Vec<Strin
     (response.ttl(), response.granted_ttl(), keys)
 }
 
-/// The shortest lease with these keys, and their revision. On a busy machine a lease may expire before it has them.
+/// The shortest lease with these keys, and their revision. On a busy machine a lease may expire before it has
+/// them.
 async fn short_lease_with(backend: &mut Backend, keys: &[&str]) -> (i64, i64) {
     eventually("a lease gets its keys", async || {
         let lease = backend.client.lease_grant(1, None).await.unwrap();

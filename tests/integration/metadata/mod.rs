@@ -1,5 +1,6 @@
-//! The conformance suite for etcd's semantics: every case runs against the embedded etcd and against real servers, and must pass
-//! on each. The cases of a server that is not installed are skipped; with `KETCD_NO_SKIPS=1` that is a failure.
+//! The conformance suite for etcd's semantics: every case runs against the embedded etcd and against real
+//! servers, and must pass on each. The cases of a server that is not installed are skipped; with
+//! `KETCD_NO_SKIPS=1` that is a failure.
 
 mod backend;
 mod lease;

@@ -32,7 +32,8 @@ pub async fn fifty_concurrent_creators_get_distinct_sequential_keys(backend: &mu
     creators_get_distinct_sequential_keys(backend, 50, 50).await;
 }
 
-/// All but one of the creators that run `at_once` get a conflict, so the number of requests is about `count` times `at_once`.
+/// All but one of the creators that run `at_once` get a conflict, so the number of requests is about `count`
+/// times `at_once`.
 pub async fn creators_get_distinct_sequential_keys(backend: &mut Backend, count: usize, at_once: usize) {
     let mut creators = JoinSet::new();
     let mut created = Vec::new();

@@ -1,4 +1,5 @@
-//! Maintenance of etcd's database by brokers: alarms, and compaction if no other application uses the servers.
+//! Maintenance of etcd's database by brokers: alarms, and compaction if no other application uses the
+//! servers.
 
 use std::time::Duration;
 

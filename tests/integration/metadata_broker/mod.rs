@@ -1,5 +1,5 @@
-//! The metadata module against servers: the embedded etcd, Debian's old etcd, and a current one. Every case runs on all of them,
-//! except those that need a separate server process (killed, frozen).
+//! The metadata module against servers: the embedded etcd, Debian's old etcd, and a current one. Every case
+//! runs on all of them, except those that need a separate server process (killed, frozen).
 
 mod admin;
 mod copy;

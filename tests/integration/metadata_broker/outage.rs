@@ -24,7 +24,8 @@ mod dead {
 
 crate::on_real_servers!(broker_detects_frozen_etcd_and_recovers, broker_has_valid_session_after_long_freeze);
 
-/// Changes fail with the reason and do not wait for the end of the outage; reads of the image and prefetched producer IDs still work.
+/// Changes fail with the reason and do not wait for the end of the outage; reads of the image and prefetched
+/// producer IDs still work.
 async fn check_outage(broker: &Broker) {
     for _ in 0..3 {
         let refused = broker.metadata.create_topic(new_topic("during", 1)).await.unwrap_err();

@@ -1,4 +1,5 @@
-//! A TCP proxy to the server that delays or holds what it forwards while connections stay open, or drops the responses of single streams.
+//! A TCP proxy to the server that delays or holds what it forwards while connections stay open, or drops the
+//! responses of single streams.
 
 use std::collections::BTreeSet;
 use std::net::SocketAddr;
@@ -106,7 +107,8 @@ impl Proxy {
         self.set_responses(Fault::Cut);
     }
 
-    /// Drops all further answers on the HTTP/2 streams that are open now, such as watches. Their connections stay usable.
+    /// Drops all further answers on the HTTP/2 streams that are open now, such as watches. Their connections
+    /// stay usable.
     pub fn silence_open_streams(&self) {
         self.link.silence.send_replace(());
     }

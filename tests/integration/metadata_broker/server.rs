@@ -13,7 +13,8 @@ use ketcd::metadata::{
 use ketcd::types::{BrokerId, TopicId, TopicName, random};
 use tempfile::TempDir;
 
-/// A lease that outlasts every test: its expiry neither disturbs a test nor causes the change that one expects.
+/// A lease that outlasts every test: its expiry neither disturbs a test nor causes the change that one
+/// expects.
 pub const LONG_TTL: Duration = Duration::from_secs(600);
 
 /// Declares one test per server for each case.
@@ -118,7 +119,8 @@ impl Broker {
         eventually(what, async || wanted(&self.metadata)).await;
     }
 
-    /// Waits until etcd takes a new topic. With [`default_limits`] a request may also time out because the machine is busy.
+    /// Waits until etcd takes a new topic. With [`default_limits`] a request may also time out because the
+    /// machine is busy.
     pub async fn create_topic(&self, name: &str) {
         let topic = new_topic(name, 1);
         eventually("the topic is created", async || match self.metadata.create_topic(topic.clone()).await {

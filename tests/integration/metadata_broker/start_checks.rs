@@ -1,4 +1,5 @@
-//! Starts that must be refused: another cluster, an etcd restored from a backup, a Kubernetes control plane, an unsupported feature level.
+//! Starts that must be refused: another cluster, an etcd restored from a backup, a Kubernetes control plane,
+//! an unsupported feature level.
 
 use std::time::Duration;
 

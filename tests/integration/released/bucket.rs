@@ -12,7 +12,8 @@ use super::release::{Feature, Release, run};
 
 const BUCKET: &str = "bucket.tar.gz";
 const DATA: &str = "tiered-data.tar.gz";
-/// Each record fills a segment, and the last one stays on the disk. The manifest of so many remote segments has a base.
+/// Each record fills a segment, and the last one stays on the disk. The manifest of so many remote segments
+/// has a base.
 const COPIED: i64 = 110;
 
 fn url(bucket: &TempDir) -> String {

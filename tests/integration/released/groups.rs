@@ -7,7 +7,8 @@ use serde_json::json;
 
 use super::release::{Feature, Release, run, run_with};
 
-/// One group had a member. The other one got its offsets from an administrator, and the first of them was replaced.
+/// One group had a member. The other one got its offsets from an administrator, and the first of them was
+/// replaced.
 pub fn write_offsets(broker: &Broker) {
     run(broker, "topic create events -p 1 -c retention.ms=-1").ok();
     run_with(broker, "topic produce events", "a\nb\nc\nd\n").ok();

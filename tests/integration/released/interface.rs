@@ -1,5 +1,5 @@
-//! The names that users write into scripts, settings and dashboards. The same functions collect them from a released program and from the
-//! current one, which may have more but not fewer.
+//! The names that users write into scripts, settings and dashboards. The same functions collect them from a
+//! released program and from the current one, which may have more but not fewer.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -58,7 +58,8 @@ const ROUTES: &[&str] = &[
     "/version",
 ];
 
-/// Subjects, such as a command, and the names in each, such as its options. In a file, each line is `SUBJECT: NAME NAME ..`.
+/// Subjects, such as a command, and the names in each, such as its options. In a file, each line is
+/// `SUBJECT: NAME NAME ..`.
 #[derive(Default)]
 pub struct Interface(BTreeMap<String, BTreeSet<String>>);
 
@@ -115,7 +116,8 @@ fn subcommands(help: &str) -> Vec<&str> {
     entries.flat_map(|names| names.split(", ")).filter(|name| !["", "help"].contains(name)).collect()
 }
 
-/// The options that a help lists, with their variables, and as `OPTION=VALUE` with each value from a list such as `<json|plain>`.
+/// The options that a help lists, with their variables, and as `OPTION=VALUE` with each value from a list
+/// such as `<json|plain>`.
 fn options(help: &str) -> Vec<String> {
     // The second line of an example may begin with an option too.
     let help = help.split("\nExamples:").next().unwrap();
@@ -171,7 +173,8 @@ fn commands_options_and_settings_of_every_release_exist() {
     }
 }
 
-/// The paths of all fields below `path` with their types, such as `[].partitions[].leader=number`. A null has no type and is left out.
+/// The paths of all fields below `path` with their types, such as `[].partitions[].leader=number`. A null has
+/// no type and is left out.
 fn fields(path: &str, value: &Value) -> Vec<String> {
     match value {
         Value::Object(object) => {
@@ -185,8 +188,8 @@ fn fields(path: &str, value: &Value) -> Vec<String> {
     }
 }
 
-/// Adds each metric with its type and the names of its labels. A counter shows its labels only after its first event, such as an error that
-/// depends on timing, so those are left out.
+/// Adds each metric with its type and the names of its labels. A counter shows its labels only after its
+/// first event, such as an error that depends on timing, so those are left out.
 fn add_metrics(interface: &mut Interface, text: &str) {
     for family in text.split("# TYPE ").skip(1) {
         let (name, kind) = family.lines().next().unwrap().split_once(' ').unwrap();
@@ -243,7 +246,8 @@ async fn apis_fields_routes_and_metrics_of_every_release_exist() {
     for release in Release::all() {
         let broker = release.open();
         let released = Interface::read(&release.file(ANSWERS));
-        // Some figures appear only after the first measurement, or when a coordinator has loaded its partitions.
+        // Some figures appear only after the first measurement, or when a coordinator has loaded its
+        // partitions.
         eventually("nothing of the release is missing", async || {
             answers(&program::path(), &broker).await.includes(&released)
         })

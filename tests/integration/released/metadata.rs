@@ -13,7 +13,8 @@ use super::release::{DATA, FOREVER_MS, Feature, Release, run, run_with};
 const JOURNAL_ARCHIVE: &str = "journal.tar.gz";
 const COPY: &str = "ketcd-metadata";
 const JOURNAL: &str = "ketcd-metadata-changes";
-/// With this number of topics, a broker writes changes to the journal for three seconds after it has written the whole copy.
+/// With this number of topics, a broker writes changes to the journal for three seconds after it has written
+/// the whole copy.
 const MANY_TOPICS: usize = 300;
 
 pub fn write_deleted_topic(broker: &Broker) {
@@ -64,7 +65,8 @@ fn copy_of_the_metadata_is_restored() {
     }
 }
 
-/// A broker that stops merges the journal into the copy, so another broker is killed for these two files. Only the journal has the topic `late`.
+/// A broker that stops merges the journal into the copy, so another broker is killed for these two files.
+/// Only the journal has the topic `late`.
 pub async fn write_journal(release: &Release, program: &Path) {
     let data = harness::directory();
     let mut broker = Broker::dev_with_defaults(data.path(), &[]);

@@ -8,7 +8,8 @@ use super::{bucket, groups, interface, metadata, records, security, settings, tr
 /// These files are never removed from the repository, so they must be small.
 const FILE_BYTES_MAX: u64 = 64 << 10;
 
-/// The released program is the broker. The commands that fill it are those of the current program, because they only send requests.
+/// The released program is the broker. The commands that fill it are those of the current program, because
+/// they only send requests.
 async fn write_data(release: &Release, program: &Path) {
     let mut broker = release.broker(harness::directory());
     broker.set_program(program);

@@ -1,4 +1,5 @@
-//! Records in several segments and with every codec, a compacted topic, and the state of an idempotent producer.
+//! Records in several segments and with every codec, a compacted topic, and the state of an idempotent
+//! producer.
 
 use bytes::Bytes;
 use harness::client::{Producer, connect, fetch, list_offset, produce, read_all};
@@ -24,11 +25,13 @@ const HOUR_MS: i64 = 3_600_000;
 /// In the year 2223. A producer expires some time after its newest timestamp.
 const FUTURE_TIMESTAMP: i64 = 8_000_000_000_000;
 
-/// What the cleaner leaves of the compacted topic: offset, key, and value or `-1` for the length of a tombstone.
+/// What the cleaner leaves of the compacted topic: offset, key, and value or `-1` for the length of a
+/// tombstone.
 const COMPACTED: &str = "2:c:1:1\n3:a:1:2\n4:b:-1:\n5:d:1:1\n";
 const READ_COMPACTED: &str = r"topic consume compacted --from start -e -f %o:%k:%S:%s\n";
 
-/// The three records of the batch with this number, as `ketcd topic consume -o json` prints them. Batches are an hour apart.
+/// The three records of the batch with this number, as `ketcd topic consume -o json` prints them. Batches are
+/// an hour apart.
 fn records_of_batch(number: usize) -> [Value; 3] {
     let codec = CODECS[number].0;
     let number = i64::try_from(number).unwrap();

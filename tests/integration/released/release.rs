@@ -18,7 +18,8 @@ pub const COMMANDS: &str = "commands.txt";
 /// A thousand years, for settings that cannot say "never".
 pub const FOREVER_MS: &str = "31536000000000";
 
-/// The settings of every broker that writes or opens a data directory. The small internal topics keep the archives small.
+/// The settings of every broker that writes or opens a data directory. The small internal topics keep the
+/// archives small.
 const SETTINGS: &[&str] = &["offsets.retention.minutes=2147483647", "offsets.topic.num.partitions=1"];
 const TRANSACTION_SETTINGS: &[&str] = &[
     "transaction.state.log.num.partitions=1",

@@ -19,7 +19,8 @@ pub fn write(broker: &Broker) {
 
 fn login(mechanism: &str, user: &str, password: &str) -> String {
     format!(
-        "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism={mechanism} -X sasl.username={user} -X sasl.password={password}"
+        "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism={mechanism} -X sasl.username={user} -X \
+         sasl.password={password}"
     )
 }
 

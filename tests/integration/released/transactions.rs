@@ -1,7 +1,7 @@
 //! A committed, an aborted and an open transaction.
 //!
-//! No timeout of a transaction is longer than 25 days, so the open one cannot stay open. Its timeout is short instead: on any day, the broker
-//! that opens the data directory must abort it.
+//! No timeout of a transaction is longer than 25 days, so the open one cannot stay open. Its timeout is short
+//! instead: on any day, the broker that opens the data directory must abort it.
 
 use std::path::Path;
 
@@ -75,7 +75,8 @@ pub fn assert_one_is_open(data: &Path) {
     assert_eq!(segments[0]["end_offset"], STORED_END, "{segments}");
 }
 
-/// Waits until the broker has aborted the open transaction, and returns the transactional ids with their states.
+/// Waits until the broker has aborted the open transaction, and returns the transactional ids with their
+/// states.
 pub async fn until_none_is_open(broker: &Broker) -> serde_json::Value {
     eventually("the open transaction is aborted", async || {
         let listed = run(broker, "txn describe committed aborted open -o json").json();

@@ -59,7 +59,8 @@ fn exhausted_memory_budget_stops_reads_until_memory_is_free() {
     eventually_blocking("all memory is given back", || running.server.queued_bytes() == 0);
 }
 
-/// A producer with acks=all waits for a follower, whose Fetch request must not wait for the memory of the producer's.
+/// A producer with acks=all waits for a follower, whose Fetch request must not wait for the memory of the
+/// producer's.
 #[test]
 fn fetch_request_is_served_while_produce_requests_hold_the_memory_budget() {
     const FETCH: u8 = 1;
@@ -108,7 +109,8 @@ fn announced_frame_length_reserves_no_memory() {
     eventually_blocking("no memory is held", || running.server.queued_bytes() == 0);
 }
 
-/// Whether the request gets its response. The server may close the connection instead, but not before `deadline`.
+/// Whether the request gets its response. The server may close the connection instead, but not before
+/// `deadline`.
 fn has_response(client: &mut Client, frame: &[u8], correlation: i32, deadline: Instant) -> bool {
     let reply = client.0.write_all(frame).and_then(|()| client.try_reply());
     assert!(reply.is_ok() || Instant::now() >= deadline, "closed too early: {reply:?}");
@@ -179,7 +181,8 @@ fn responses_for_a_client_that_does_not_read_are_limited() {
         client.send(&request(n, LARGE_RESPONSE, 256, 0));
     }
     eventually_blocking("some were started", || running.service.calls() >= 4);
-    // Wait until no further call starts: 200 would hold 50 MiB. The kernel's socket buffers take some megabytes first.
+    // Wait until no further call starts: 200 would hold 50 MiB. The kernel's socket buffers take some
+    // megabytes first.
     let mut calls = 0;
     while calls != running.service.calls() {
         calls = running.service.calls();
@@ -231,7 +234,8 @@ fn connections_are_limited_per_address() {
 #[test]
 fn only_idle_connections_are_closed_after_timeout() {
     const IDLE: Duration = Duration::from_millis(400);
-    // A connection that a busy machine has left idle for so long is rightly closed, and the test begins again.
+    // A connection that a busy machine has left idle for so long is rightly closed, and the test begins
+    // again.
     eventually_blocking("two connections outlive an idle one", || {
         let running = start(ServerOptions { idle_timeout: IDLE, ..options() });
         let mut deadline = Instant::now() + IDLE;

@@ -133,7 +133,8 @@ fn frames_of_all_sizes_are_echoed_unchanged() {
     eventually_blocking("all memory is given back", || running.server.queued_bytes() == 0);
 }
 
-/// With a hidden delay, such as the 40 ms of Nagle's algorithm, no round trip is quick. A busy machine slows only some.
+/// With a hidden delay, such as the 40 ms of Nagle's algorithm, no round trip is quick. A busy machine slows
+/// only some.
 #[test]
 fn one_thousand_round_trips_have_no_hidden_delay() {
     let running = start(options());

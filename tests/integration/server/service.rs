@@ -1,7 +1,7 @@
 //! The test service and a client for it.
 //!
-//! A frame contains api key, version, correlation id, one byte that selects the behaviour, and its argument. A response contains the
-//! length, the correlation id and the service's data.
+//! A frame contains api key, version, correlation id, one byte that selects the behaviour, and its argument.
+//! A response contains the length, the correlation id and the service's data.
 
 use std::io::{Read, Write};
 use std::net::{SocketAddr, TcpStream};
@@ -124,7 +124,8 @@ pub fn options() -> ServerOptions {
     }
 }
 
-/// Waits until nothing listens at `address`. A child that another test starts holds a copy of the socket for a moment.
+/// Waits until nothing listens at `address`. A child that another test starts holds a copy of the socket for
+/// a moment.
 pub fn is_refused(address: SocketAddr) {
     eventually_blocking("connections are refused", || TcpStream::connect(address).is_err());
 }
@@ -148,7 +149,8 @@ impl Running {
     }
 }
 
-/// Checks that `holds` is still true after some time, in which a server without the limit under test would go on.
+/// Checks that `holds` is still true after some time, in which a server without the limit under test would go
+/// on.
 pub fn stays(what: &str, holds: impl Fn() -> bool) {
     pause_blocking(Duration::from_millis(150));
     assert!(holds(), "no longer true: {what}");

@@ -1,4 +1,5 @@
-//! Checkpoints, indexes, snapshots and markers that are missing, empty, zeroed, truncated or garbled, alone and in pairs.
+//! Checkpoints, indexes, snapshots and markers that are missing, empty, zeroed, truncated or garbled, alone
+//! and in pairs.
 
 use std::collections::BTreeSet;
 use std::fs;

@@ -163,7 +163,8 @@ impl Image {
         self.files().into_iter().rfind(|name| name.ends_with(".log")).unwrap()
     }
 
-    /// Opens the directory like a broker and reads the log like a consumer. Returns the end of the log, or `Err` with the error message.
+    /// Opens the directory like a broker and reads the log like a consumer. Returns the end of the log, or
+    /// `Err` with the error message.
     ///
     /// # Panics
     /// If a value is wrong or a record is missing.

@@ -1,8 +1,9 @@
-//! Data directories with every kind of damage that a disk, a crash or a person can cause. Afterwards, each record is read as it
-//! was written, or there is a clear error: never a wrong byte, and never a silently missing record.
+//! Data directories with every kind of damage that a disk, a crash or a person can cause. Afterwards, each
+//! record is read as it was written, or there is a clear error: never a wrong byte, and never a silently
+//! missing record.
 //!
-//! `make torture` runs `KETCD_TORTURE` times as many random cases, and every pair of damaged files. A failure message names the damaged
-//! files.
+//! `make torture` runs `KETCD_TORTURE` times as many random cases, and every pair of damaged files. A failure
+//! message names the damaged files.
 
 mod auxiliary_files;
 mod disk_full;

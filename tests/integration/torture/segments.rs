@@ -39,7 +39,8 @@ fn truncate_active_segment(step: usize) {
     for stop in STOPS {
         let whole = Image::new(stop);
         let bytes = fs::read(whole.path.join(whole.active())).unwrap();
-        // The size without the zeros after the last record; the last byte of a record without headers is a zero, too.
+        // The size without the zeros after the last record; the last byte of a record without headers is a
+        // zero, too.
         let size = bytes.iter().rposition(|byte| *byte != 0).unwrap() as u64 + 2;
         for length in (size.saturating_sub(700)..size).rev().step_by(step) {
             let image = Image::new(stop);

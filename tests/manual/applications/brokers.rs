@@ -21,14 +21,15 @@ pub async fn start() -> Cluster {
 pub fn client_settings(cluster: &Cluster, prefix: &str) -> String {
     let addresses: Vec<_> = cluster.brokers.values().map(Broker::sasl_address).collect();
     format!(
-        "{prefix}bootstrap.servers={}\n{prefix}security.protocol=SASL_PLAINTEXT\n{prefix}sasl.mechanism=SCRAM-SHA-512\n\
-         {prefix}{LOGIN} username=application password=two;\n",
+        "{prefix}bootstrap.servers={}\n{prefix}security.protocol=SASL_PLAINTEXT\n\
+         {prefix}sasl.mechanism=SCRAM-SHA-512\n{prefix}{LOGIN} username=application password=two;\n",
         addresses.join(",")
     )
 }
 
-/// Kills each broker in turn, so every leader and coordinator fails once. The application has the first batch of numbers, and gets more
-/// from `write` just before and after each kill. It must copy them to `topic` while the broker is down.
+/// Kills each broker in turn, so every leader and coordinator fails once. The application has the first batch
+/// of numbers, and gets more from `write` just before and after each kill. It must copy them to `topic` while
+/// the broker is down.
 pub async fn assert_copied_once_through_kills(
     cluster: &mut Cluster,
     topic: &str,

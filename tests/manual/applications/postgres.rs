@@ -56,7 +56,8 @@ fn program(name: &str) -> String {
 
 fn spawn(name: &str, arguments: &[&str]) -> Process {
     let program = program(name);
-    // PostgreSQL needs another user than root. That of a user namespace can still read the peers in root's home.
+    // PostgreSQL needs another user than root. That of a user namespace can still read the peers in root's
+    // home.
     let mut process = if geteuid().is_root() {
         Process::new(name, "unshare", &[&["--map-user=nobody", &program], arguments].concat())
     } else {

@@ -1,5 +1,5 @@
-//! "On Kubernetes" of docs/migration.md. The pods of Kafka only have its volumes and files: the real brokers run beside the nodes, on those
-//! volumes.
+//! "On Kubernetes" of docs/migration.md. The pods of Kafka only have its volumes and files: the real brokers
+//! run beside the nodes, on those volumes.
 
 use std::fs;
 use std::os::unix::fs::MetadataExt as _;

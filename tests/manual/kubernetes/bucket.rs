@@ -31,7 +31,10 @@ fn install_chart(cluster: &Cluster, bucket: &Bucket, more: &str) {
 
 async fn write_and_lose(cluster: Cluster, bucket: &Bucket) {
     cluster.until_rolled_out();
-    cluster.kubectl("exec ketcd-0 -- ketcd topic create events -p 1 -c remote.storage.enable=true -c local.retention.ms=1");
+    cluster.kubectl(
+        "exec ketcd-0 -- ketcd topic create events -p 1 -c remote.storage.enable=true -c \
+         local.retention.ms=1",
+    );
     let leader = client::elected(&cluster.bootstraps(), "events", 0).await;
     client::produce_values(&mut client::connect(&leader).await, "events", 0, &["before"]).await;
 

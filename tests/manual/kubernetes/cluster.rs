@@ -72,7 +72,10 @@ impl Cluster {
 
     /// Something that changes when a pod of etcd is replaced, or is about to be.
     pub fn etcd_pods(&self) -> String {
-        self.kubectl("get pods -l app.kubernetes.io/name=ketcd-etcd -o jsonpath={.items[*].metadata.uid}{..deletionTimestamp}")
+        self.kubectl(
+            "get pods -l app.kubernetes.io/name=ketcd-etcd -o \
+             jsonpath={.items[*].metadata.uid}{..deletionTimestamp}",
+        )
     }
 
     /// The steps of docs/etcd.md.
@@ -102,7 +105,8 @@ impl Cluster {
         }
     }
 
-    /// Deletes the namespace with everything in it. Its pods are killed: without their etcd, brokers would wait 90 s.
+    /// Deletes the namespace with everything in it. Its pods are killed: without their etcd, brokers would
+    /// wait 90 s.
     pub fn delete(self) {
         self.kubectl("delete statefulsets --all --cascade=orphan");
         self.kubectl("delete pods --all --now --wait=false");

@@ -62,7 +62,8 @@ fn change_password(cluster: &Cluster) {
     cluster.kubectl("rollout restart statefulset/ketcd");
     cluster.until_rolled_out();
     cluster.restart_etcd();
-    let last = "echo other | kubectl -n members exec -i ketcd-etcd-0 -- etcdctl user passwd root --interactive=false";
+    let last = "echo other | kubectl -n members exec -i ketcd-etcd-0 -- etcdctl user passwd root \
+         --interactive=false";
     run("sh", &["-c", last]);
     cluster.kubectl("exec ketcd-0 -- ketcd topic create after");
     print_time("etcd has another password", begun);

@@ -1,4 +1,5 @@
-//! Faults of pods and nodes, one after the other, while two client libraries produce and consume; one checker checks all of it.
+//! Faults of pods and nodes, one after the other, while two client libraries produce and consume; one checker
+//! checks all of it.
 
 use std::collections::BTreeMap;
 use std::time::Instant;
@@ -13,8 +14,8 @@ use crate::kubernetes::commands::{LIMIT, attempt, kubectl, print_time, run, scri
 const NAMESPACE: &str = "faults";
 const BROKERS: [&str; 2] = ["-l", "app.kubernetes.io/name=ketcd"];
 
-/// Runs `work`, then waits until every replica is in sync again and records are acknowledged. Prints the total time, and the
-/// longest time without an acknowledgement in any partition.
+/// Runs `work`, then waits until every replica is in sync again and records are acknowledged. Prints the
+/// total time, and the longest time without an acknowledgement in any partition.
 async fn after(what: &str, cluster: &Cluster, load: &Load, work: impl FnOnce() + Send + 'static) {
     let begun = Instant::now();
     let begun_ms = now_ms();

@@ -40,8 +40,8 @@ struct Clients<'a> {
 
 impl Clients<'_> {
     fn librdkafka_settings(&self) -> Vec<String> {
-        let settings = "security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-512 sasl.username=admin sasl.password=a \
-                        ssl.endpoint.identification.algorithm=https log_level=2";
+        let settings = "security.protocol=SASL_SSL sasl.mechanism=SCRAM-SHA-512 sasl.username=admin \
+            sasl.password=a ssl.endpoint.identification.algorithm=https log_level=2";
         let trust = format!("ssl.ca.location={}/ca.crt", self.folder.display());
         settings.split(' ').map(str::to_owned).chain([trust]).collect()
     }
@@ -67,8 +67,10 @@ impl Clients<'_> {
         let folder = self.folder.display();
         let file = self.folder.join("client.properties");
         let settings = format!(
-            "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={folder}/ca.crt\nsasl.mechanism=SCRAM-SHA-512\n\
-             sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=admin password=a;\nretries=1000000\n"
+            "security.protocol=SASL_SSL\nssl.truststore.type=PEM\nssl.truststore.location={folder}/ca.crt\n\
+             sasl.mechanism=SCRAM-SHA-512\n\
+             sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required \
+             username=admin password=a;\nretries=1000000\n"
         );
         if !file.exists() {
             std::fs::write(&file, settings).unwrap();
@@ -130,7 +132,8 @@ fn java_and_librdkafka_work_through_a_rolling_restart_and_a_scale_up() {
 
     let sent = Arc::<AtomicUsize>::default();
     let stop = Arc::<AtomicBool>::default();
-    let java = "org.apache.kafka.tools.ConsoleProducer --topic orders --reader-property parse.key=true --reader-property key.separator=:";
+    let java = "org.apache.kafka.tools.ConsoleProducer --topic orders --reader-property parse.key=true \
+         --reader-property key.separator=:";
     let producers = [
         (clients.java(java), "java"),
         (clients.kcat("-P -t orders -K : -X enable.idempotence=true"), "kcat"),

@@ -1,7 +1,8 @@
-//! ketcd on a real Kubernetes with three nodes: `make kubernetes`. The tests run inside the cluster's network (`run.sh`),
-//! separately from the other tests.
+//! ketcd on a real Kubernetes with three nodes: `make kubernetes`. The tests run inside the cluster's network
+//! (`run.sh`), separately from the other tests.
 //!
-//! The load and its checker are those of `tests/system/cluster`; [`cluster`] provides pods instead of processes.
+//! The load and its checker are those of `tests/system/cluster`; [`cluster`] provides pods instead of
+//! processes.
 
 mod adoption;
 mod bucket;

@@ -48,7 +48,8 @@ fn production_is_secured_and_takes_over_a_renewed_certificate() {
     let created = kubectl("ketcd", &["exec", "ketcd-0", "--", "ketcd", "topic", "create", "orders"]);
     assert!(created.contains("created orders"), "{created}");
     let serial = || {
-        let shown = "openssl s_client -connect ketcd-1.ketcd.ketcd:9092 </dev/null 2>/dev/null | openssl x509 -noout -serial";
+        let shown = "openssl s_client -connect ketcd-1.ketcd.ketcd:9092 </dev/null 2>/dev/null | openssl \
+            x509 -noout -serial";
         run("sh", &["-c", shown])
     };
     let pods = || kubectl("ketcd", &["get", "pods", "-o", "jsonpath={.items[*].status.startTime}"]);

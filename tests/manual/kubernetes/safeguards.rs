@@ -1,4 +1,5 @@
-//! What an operator does without reading, under load. The tests block in their own thread, and the clients run on the workers.
+//! What an operator does without reading, under load. The tests block in their own thread, and the clients
+//! run on the workers.
 
 use std::time::Instant;
 
@@ -60,7 +61,10 @@ async fn replicas_are_replaced_after_a_scale_down_without_a_drain() {
         cluster.until_health("ketcd-0", part);
     }
     let begun = Instant::now();
-    cluster.kubectl("exec ketcd-0 -- ketcd config set replica.replacement.delay.ms=1s replica.replacement.disk.percent=100");
+    cluster.kubectl(
+        "exec ketcd-0 -- ketcd config set replica.replacement.delay.ms=1s \
+         replica.replacement.disk.percent=100",
+    );
     cluster.until_health("ketcd-0", "  healthy  3 brokers");
     print_time("the replicas of two brokers are replaced", begun);
     assert_eq!(load.finish(&mut cluster).await.lost(), 0);

@@ -10,7 +10,8 @@ use crate::kubernetes::commands::{LIMIT, kubectl, print_time};
 
 const NAMESPACE: &str = "scaling";
 
-/// Scales to this many brokers, and waits until exactly these are registered and the new ones lead partitions.
+/// Scales to this many brokers, and waits until exactly these are registered and the new ones lead
+/// partitions.
 async fn scale(cluster: &mut Cluster, load: &Load, brokers: i32) {
     let begun = Instant::now();
     let before = std::mem::replace(&mut cluster.brokers, brokers);

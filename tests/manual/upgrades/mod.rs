@@ -1,5 +1,5 @@
-//! Upgrades a broker and a cluster from an earlier version of ketcd to this one and back. `make upgrades` builds each released version, and runs
-//! these tests with it.
+//! Upgrades a broker and a cluster from an earlier version of ketcd to this one and back. `make upgrades`
+//! builds each released version, and runs these tests with it.
 
 use harness::Broker;
 

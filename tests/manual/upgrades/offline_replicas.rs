@@ -1,4 +1,5 @@
-//! During a rolling upgrade, a broker of the earlier version returns to topics that this version has created without it.
+//! During a rolling upgrade, a broker of the earlier version returns to topics that this version has created
+//! without it.
 
 use harness::client::{self, assigned_topic};
 use harness::cluster::Options;

@@ -1,5 +1,5 @@
-//! Upgrades a cluster, downgrades it and upgrades it again. If the earlier version does not support the newest feature level, that is then
-//! finalized: the earlier version cannot start until the level is lowered.
+//! Upgrades a cluster, downgrades it and upgrades it again. If the earlier version does not support the
+//! newest feature level, that is then finalized: the earlier version cannot start until the level is lowered.
 
 use harness::cluster::Options;
 use harness::load::faults::{self, InjectedFaults};

@@ -22,7 +22,8 @@ fn level(broker: &Broker) -> i16 {
     line.split('\t').next().unwrap().parse().unwrap()
 }
 
-/// Joins the group, accepts the first two records that it gets, and leaves. Returns their offset and their number of deliveries.
+/// Joins the group, accepts the first two records that it gets, and leaves. Returns their offset and their
+/// number of deliveries.
 async fn accept_two(broker: &Broker) -> (i64, i16) {
     let mut member = ShareMember::join(&broker.bootstrap(), "workers", "m", "jobs").await;
     let (offsets, deliveries) = member.wait().await.remove(0);

@@ -1,4 +1,5 @@
-//! An open transaction, in a data directory that an earlier version uses in between. That version may have no transactions.
+//! An open transaction, in a data directory that an earlier version uses in between. That version may have no
+//! transactions.
 
 use harness::Broker;
 use harness::client::{begin_transaction, connect, create_topic, fetch_partition, fetch_request};

@@ -1,4 +1,5 @@
-//! Removes the processes, mounts and directories of the harness, however the test program ends: statics are never dropped, and Ctrl-C drops nothing.
+//! Removes the processes, mounts and directories of the harness, however the test program ends: statics are
+//! never dropped, and Ctrl-C drops nothing.
 
 use std::ffi::OsStr;
 use std::os::unix::process::CommandExt as _;
@@ -10,7 +11,8 @@ use tempfile::TempDir;
 
 const PREFIX: &str = "ketcd-test-";
 
-/// Its arguments are the process group and the two folders. A process that was just killed may still create a file.
+/// Its arguments are the process group and the two folders. A process that was just killed may still create a
+/// file.
 const WATCHER: &str = r#"
 read -r _
 kill -9 "-$1"
@@ -62,13 +64,14 @@ pub fn directory() -> TempDir {
     TempDir::with_prefix_in("", &CLEANUP.folder).expect("a temporary directory")
 }
 
-/// A [`directory`] in memory, if the machine has such a file system: for tests that write and sync a few small files very often.
+/// A [`directory`] in memory, if the machine has such a file system: for tests that write and sync a few
+/// small files very often.
 pub fn directory_in_memory() -> TempDir {
     TempDir::with_prefix_in("", &CLEANUP.folder_in_memory).expect("a temporary directory")
 }
 
-/// A command whose process is killed when the test program ends. It lacks the `KETCD_` and `KAFKA_` variables of the test run, which a
-/// broker would read as settings.
+/// A command whose process is killed when the test program ends. It lacks the `KETCD_` and `KAFKA_` variables
+/// of the test run, which a broker would read as settings.
 pub fn command(program: impl AsRef<OsStr>) -> Command {
     let mut command = Command::new(program);
     for (name, _) in std::env::vars_os() {

@@ -20,7 +20,8 @@ pub struct Disk {
 }
 
 impl Disk {
-    /// Creates a file system of `size` (in the format of `truncate`) and mounts it at `folder`. The error says what this machine lacks.
+    /// Creates a file system of `size` (in the format of `truncate`) and mounts it at `folder`. The error
+    /// says what this machine lacks.
     pub fn mount(folder: &Path, size: &str) -> Result<Self, String> {
         let image = folder.with_extension("ext4");
         std::fs::create_dir_all(folder).map_err(|error| error.to_string())?;
@@ -52,7 +53,8 @@ impl Disk {
         Fault { undo }
     }
 
-    /// Makes a folder of this disk and its files immutable, until the result is dropped. Writes then fail also for root, and to open files.
+    /// Makes a folder of this disk and its files immutable, until the result is dropped. Writes then fail
+    /// also for root, and to open files.
     pub fn make_immutable(&self, folder: &str) -> Fault {
         let change = |attribute| {
             let mut change = command("chattr");
@@ -73,7 +75,8 @@ impl Disk {
     pub fn replace(&self) {
         run(command("umount").arg(&self.mounted_at)).expect("no process uses the disk");
 
-        // A mount namespace that was made meanwhile keeps the failed file system, until its mount point is removed.
+        // A mount namespace that was made meanwhile keeps the failed file system, until its mount point is
+        // removed.
         std::fs::remove_dir(&self.mounted_at).expect("an empty mount point");
         std::fs::create_dir(&self.mounted_at).expect("a new mount point");
         self.attach().expect("the file system is mounted again");

@@ -37,7 +37,8 @@ pub fn test_name() -> String {
     std::thread::current().name().unwrap_or("a test").to_owned()
 }
 
-/// Appends a line to a file from which `tests/setup/test.sh` makes its summary, if that script runs this test.
+/// Appends a line to a file from which `tests/setup/test.sh` makes its summary, if that script runs this
+/// test.
 pub fn report(file: &str, line: &str) {
     use std::io::Write as _;
     let Some(folder) = std::env::var_os("KETCD_TEST_REPORTS") else { return };

@@ -15,17 +15,20 @@ const PORT_OFFSETS: [u32; 3] = [0, 100, 200];
 const ROWS_PER_BAND: u32 = 100 / PORTS_PER_ROW;
 const BAND: u32 = 300;
 
-/// Four TCP ports in a row, and those 100 and 200 above them. They are reserved until the last clone is dropped.
+/// Four TCP ports in a row, and those 100 and 200 above them. They are reserved until the last clone is
+/// dropped.
 #[derive(Debug, Clone)]
 pub struct Ports {
     first: u16,
-    /// The UDP port of the same number is the lock: the kernel gives it to one process at a time, and frees it when that ends.
+    /// The UDP port of the same number is the lock: the kernel gives it to one process at a time, and frees
+    /// it when that ends.
     _lock: Arc<UdpSocket>,
 }
 
 impl Ports {
     pub fn reserve() -> Self {
-        // Each process starts elsewhere and goes on from there, so that the clients of a finished test find no new server.
+        // Each process starts elsewhere and goes on from there, so that the clients of a finished test find
+        // no new server.
         static NEXT: AtomicU32 = AtomicU32::new(0);
         let rows = (RANGE.end - RANGE.start) / BAND * ROWS_PER_BAND;
         let start = std::process::id().wrapping_mul(619) % rows;
@@ -47,14 +50,15 @@ impl Ports {
         self.first
     }
 
-    /// The first port on the loopback interface. Connections to it are refused until the test starts a server there.
+    /// The first port on the loopback interface. Connections to it are refused until the test starts a server
+    /// there.
     pub fn address(&self) -> String {
         format!("127.0.0.1:{}", self.first)
     }
 }
 
-/// Whether a program that is not a test listens on the port. The socket never listens itself: a child that another thread starts holds
-/// a copy of it for a moment, which would then keep the server from binding.
+/// Whether a program that is not a test listens on the port. The socket never listens itself: a child that
+/// another thread starts holds a copy of it for a moment, which would then keep the server from binding.
 fn has_listener(port: u16) -> bool {
     let socket = tokio::net::TcpSocket::new_v4().expect("a socket");
     socket.set_reuseaddr(true).and_then(|()| socket.bind((Ipv4Addr::LOCALHOST, port).into())).is_err()

@@ -2,7 +2,8 @@
 
 use proptest::test_runner::{Config, RngAlgorithm, RngSeed};
 
-/// The seed of the running test: `KETCD_SEED`, or else always the same. If the test fails, its output says how to repeat it.
+/// The seed of the running test: `KETCD_SEED`, or else always the same. If the test fails, its output says
+/// how to repeat it.
 pub fn seed() -> u64 {
     let seed = std::env::var("KETCD_SEED").map_or(1, |seed| seed.parse().expect("KETCD_SEED is a number"));
     // Other variables may set the number of cases.
@@ -65,7 +66,8 @@ impl Random {
     }
 }
 
-/// The configuration of a property that runs `cases` cases. If `PROPTEST_CASES` is set, proptest uses that number instead.
+/// The configuration of a property that runs `cases` cases. If `PROPTEST_CASES` is set, proptest uses that
+/// number instead.
 pub fn property(cases: u32) -> Config {
     Config {
         cases,

@@ -5,10 +5,12 @@ use std::time::{Duration, Instant};
 
 /// The limit of every wait. It is so long that only a failing test reaches it, also on a busy machine.
 pub const TIMEOUT: Duration = Duration::from_secs(120);
-/// The limit that a test gives to a request or a command. It ends first, because ketcd's error says more than the end of the test's time.
+/// The limit that a test gives to a request or a command. It ends first, because ketcd's error says more than
+/// the end of the test's time.
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// The result of one look: `true`, `Some` and `Ok` end a wait. The text of an `Err` is shown if the time is up.
+/// The result of one look: `true`, `Some` and `Ok` end a wait. The text of an `Err` is shown if the time is
+/// up.
 pub trait Outcome {
     type Value;
 
@@ -115,8 +117,8 @@ pub fn in_time<F: IntoFuture>(future: F) -> impl Future<Output = F::Output> {
     }
 }
 
-/// Lets time pass where time is the subject: the pace of a client, or the length of a fault. A test must also pass if this takes much
-/// longer, and must never use it to wait for something to happen.
+/// Lets time pass where time is the subject: the pace of a client, or the length of a fault. A test must also
+/// pass if this takes much longer, and must never use it to wait for something to happen.
 pub async fn pause(duration: Duration) {
     tokio::time::sleep(duration).await;
 }
@@ -126,7 +128,8 @@ pub fn pause_blocking(duration: Duration) {
     std::thread::sleep(duration);
 }
 
-/// Runs `future` on a runtime of its own. It has worker threads, so spawned tasks go on while the test blocks.
+/// Runs `future` on a runtime of its own. It has worker threads, so spawned tasks go on while the test
+/// blocks.
 pub fn block_on<T>(future: impl Future<Output = T>) -> T {
     let runtime = tokio::runtime::Builder::new_multi_thread().worker_threads(2).enable_all().build();
     runtime.expect("a runtime").block_on(future)

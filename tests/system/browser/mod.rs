@@ -1,7 +1,8 @@
-//! The page of the admin port, in Debian's Chromium. The tests are the scripts `*.test.js`, which start their own brokers.
+//! The page of the admin port, in Debian's Chromium. The tests are the scripts `*.test.js`, which start their
+//! own brokers.
 //!
-//! With `KETCD_TEST_LONG` (`make browser`) there are 10,000 topics, and the cost of an open page is measured. With `KETCD_BLESS`
-//! (`make pictures`), the pictures of the manual are taken again.
+//! With `KETCD_TEST_LONG` (`make browser`) there are 10,000 topics, and the cost of an open page is measured.
+//! With `KETCD_BLESS` (`make pictures`), the pictures of the manual are taken again.
 
 use std::path::Path;
 

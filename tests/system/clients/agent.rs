@@ -12,7 +12,8 @@ use serde_json::Value;
 
 const LINES_KEPT: usize = 40;
 
-/// A running client program. It ends when its stdin is closed: when this value is dropped or the test process ends.
+/// A running client program. It ends when its stdin is closed: when this value is dropped or the test process
+/// ends.
 pub struct Agent {
     name: &'static str,
     child: Child,

@@ -1,4 +1,5 @@
-//! The commands of everyday work give the same results with ketcd and with Apache Kafka: files, groups, copies, sizes.
+//! The commands of everyday work give the same results with ketcd and with Apache Kafka: files, groups,
+//! copies, sizes.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -54,9 +55,11 @@ impl Server {
         let settings = [
             &format!("listeners={listeners}{more}"),
             &format!("advertised.listeners={listeners}"),
-            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,CONTROLLER:PLAINTEXT",
+            "listener.security.protocol.map=PLAINTEXT:PLAINTEXT,SASL_PLAINTEXT:SASL_PLAINTEXT,\
+             CONTROLLER:PLAINTEXT",
             "sasl.enabled.mechanisms=SCRAM-SHA-512",
-            "listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;",
+            "listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=\
+             org.apache.kafka.common.security.scram.ScramLoginModule required;",
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:ANONYMOUS;User:admin",
             "group.initial.rebalance.delay.ms=0",
@@ -70,7 +73,8 @@ impl Server {
         } else {
             Broker::start_dev(&arguments)
         };
-        let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=admin -X sasl.password=one";
+        let login = "-X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 -X \
+            sasl.username=admin -X sasl.password=one";
         Self {
             _broker: broker,
             bootstrap: ports.address(),
@@ -105,7 +109,8 @@ impl Server {
         stdout
     }
 
-    /// Repeats a command until it succeeds with a wanted output: Apache Kafka shows a change a little after it has answered.
+    /// Repeats a command until it succeeds with a wanted output: Apache Kafka shows a change a little after
+    /// it has answered.
     #[track_caller]
     fn until(&self, words: &str, is_wanted: impl Fn(&str) -> bool) -> String {
         eventually_blocking(words, || {

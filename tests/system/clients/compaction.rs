@@ -1,5 +1,5 @@
-//! Compaction as seen by clients and Apache Kafka's tools. With `KETCD_TEST_BROKER` the test checks that Apache Kafka keeps the same
-//! records.
+//! Compaction as seen by clients and Apache Kafka's tools. With `KETCD_TEST_BROKER` the test checks that
+//! Apache Kafka keeps the same records.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -13,8 +13,8 @@ use crate::clients::fixture::{Clients, with};
 use crate::clients::kafka_tools::Tools;
 use crate::clients::records::{Record, RecordSet};
 
-/// Records of a few keys, some of them tombstones. After every ten records the timestamps jump far enough to roll a segment. The last
-/// record is in the active segment, which is not cleaned.
+/// Records of a few keys, some of them tombstones. After every ten records the timestamps jump far enough to
+/// roll a segment. The last record is in the active segment, which is not cleaned.
 fn records() -> Vec<Record> {
     let mut records: Vec<Record> = (0u8..60)
         .map(|number| Record {

@@ -1,7 +1,7 @@
 //! Kafka Connect from its Maven artifacts: a source and a sink connector copy a file through a topic.
 //!
-//! Distributed workers form a group of protocol type `connect` and keep configurations, offsets and states in three
-//! compacted topics.
+//! Distributed workers form a group of protocol type `connect` and keep configurations, offsets and states in
+//! three compacted topics.
 
 use std::io::Write;
 use std::path::PathBuf;
@@ -43,8 +43,9 @@ impl FileCopy {
         // A worker that gives up while it stops loses its offsets, and the next one copies lines again.
         let limit = TIMEOUT.as_millis();
         let text = format!(
-            "bootstrap.servers={}\nlisteners=http://127.0.0.1:0\nplugin.discovery=service_load\noffset.flush.interval.ms=1000\n\
-             offset.flush.timeout.ms={limit}\ntask.shutdown.graceful.timeout.ms={limit}\n\
+            "bootstrap.servers={}\nlisteners=http://127.0.0.1:0\nplugin.discovery=service_load\n\
+             offset.flush.interval.ms=1000\noffset.flush.timeout.ms={limit}\n\
+             task.shutdown.graceful.timeout.ms={limit}\n\
              key.converter=org.apache.kafka.connect.storage.StringConverter\n\
              value.converter=org.apache.kafka.connect.storage.StringConverter\n{more}",
             self.clients.bootstrap()

@@ -1,4 +1,5 @@
-//! Programs search the messages of errors for Kafka's sentences. `kafka/EverydayErrors.java` makes the mistakes.
+//! Programs search the messages of errors for Kafka's sentences. `kafka/EverydayErrors.java` makes the
+//! mistakes.
 
 use harness::{Broker, Java, skip};
 

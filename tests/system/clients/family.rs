@@ -89,7 +89,8 @@ impl Family {
         !matches!(self, Kcat | Sarama)
     }
 
-    /// Changes single configuration keys (IncrementalAlterConfigs); the others replace all of them (AlterConfigs).
+    /// Changes single configuration keys (IncrementalAlterConfigs); the others replace all of them
+    /// (AlterConfigs).
     pub fn alters_incrementally(self) -> bool {
         !matches!(self, Aiokafka | Kafkajs)
     }

@@ -13,8 +13,8 @@ use crate::clients::agent::Agent;
 use crate::clients::family::Family;
 use crate::clients::kcat_program::Kcat;
 
-/// One program for each client library, started at its first command. They belong to one test, so no other test waits for them or
-/// fails with them.
+/// One program for each client library, started at its first command. They belong to one test, so no other
+/// test waits for them or fails with them.
 pub struct Clients {
     bootstrap: String,
     /// Variables of the client programs, with their TLS and SASL settings.
@@ -24,13 +24,15 @@ pub struct Clients {
     is_on_shared_broker: bool,
 }
 
-/// The programs for the shared broker that passed tests have left, because a start costs more than most tests.
+/// The programs for the shared broker that passed tests have left, because a start costs more than most
+/// tests.
 static IDLE: Mutex<BTreeMap<Family, Vec<Agent>>> = Mutex::new(BTreeMap::new());
 
-/// The session timeout of members that do not die. It is longer than any wait, so a test fails if the group misses that a member left.
+/// The session timeout of members that do not die. It is longer than any wait, so a test fails if the group
+/// misses that a member left.
 pub const LONG_SESSION_MS: u64 = 180_000;
-/// The session timeout in tests whose members die: the shortest that Kafka allows by default. On a busy machine a living member may
-/// lose its session too, which these tests allow.
+/// The session timeout in tests whose members die: the shortest that Kafka allows by default. On a busy
+/// machine a living member may lose its session too, which these tests allow.
 pub const SHORT_SESSION_MS: u64 = 6000;
 
 /// Starts a broker with this session timeout for members of the consumer protocol.
@@ -93,7 +95,8 @@ impl Clients {
         self.data.as_deref()
     }
 
-    /// Sends `command` to `family`'s program. The response may be a Kafka error (`code`); any other failure panics.
+    /// Sends `command` to `family`'s program. The response may be a Kafka error (`code`); any other failure
+    /// panics.
     pub fn try_ask(&self, family: Family, command: &Value) -> Value {
         if family == Family::Kcat {
             return Kcat::new(&self.bootstrap).ask(command);
@@ -183,7 +186,8 @@ impl Clients {
 impl Drop for Clients {
     fn drop(&mut self) {
         if self.is_on_shared_broker && !std::thread::panicking() {
-            // kafkajs runs a timer every millisecond for each idle connection, which costs more than a new start.
+            // kafkajs runs a timer every millisecond for each idle connection, which costs more than a new
+            // start.
             self.programs.remove(&Family::Kafkajs);
             for (family, program) in &mut self.programs {
                 IDLE.lock().entry(*family).or_default().extend(program.get_mut().take());

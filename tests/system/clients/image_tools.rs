@@ -1,4 +1,5 @@
-//! The tools of the image `kafka` have the exit codes and the standard output of Kafka's. Each side gets the same lines, on a broker of its own.
+//! The tools of the image `kafka` have the exit codes and the standard output of Kafka's. Each side gets the
+//! same lines, on a broker of its own.
 
 use harness::{Broker, program};
 
@@ -8,7 +9,8 @@ const INPUT: &str = "k1:one\nk2:two\n";
 
 const LINES: &str = "\
 kafka-topics --list
-kafka-topics --create --topic a.b --partitions 2 --replication-factor 1 --config retention.ms=5 --config cleanup.policy=compact,delete --config=segment.ms=7777
+kafka-topics --create --topic a.b --partitions 2 --replication-factor 1 --config retention.ms=5 --config \
+cleanup.policy=compact,delete --config=segment.ms=7777
 kafka-topics --create --topic a.b
 kafka-topics --create --topic a.b --if-not-exists
 kafka-topics -create --topic=orders
@@ -45,7 +47,8 @@ kafka-cluster cluster-id";
 /// Kafka's tools print the lines of these in the order of hash tables.
 const UNORDERED_LINES: &str = "\
 kafka-topics --create --topic t
-kafka-configs --alter --entity-type topics --entity-name t --add-config retention.ms=60000,cleanup.policy=[compact,delete],segment.ms=7777
+kafka-configs --alter --entity-type topics --entity-name t --add-config \
+retention.ms=60000,cleanup.policy=[compact,delete],segment.ms=7777
 kafka-configs --alter --topic=t --delete-config segment.ms
 kafka-configs --alter --topic t --add-config cleanup.policy=compact,delete
 kafka-configs --alter --topic t --add-config unknown=1
@@ -63,16 +66,19 @@ kafka-configs --alter --user a --add-config SCRAM-SHA-512=[password=two]
 kafka-configs --alter --user a --add-config SCRAM-SHA-512=[password=two],producer_byte_rate=1
 kafka-configs --alter --user a --add-config producer_byte_rate=1024
 kafka-configs --alter --user-defaults --add-config request_percentage=12.5
-kafka-configs --alter --entity-type users --entity-default --entity-type clients --entity-name c --add-config consumer_byte_rate=5
+kafka-configs --alter --entity-type users --entity-default --entity-type clients --entity-name c \
+--add-config consumer_byte_rate=5
 kafka-configs --alter --ip 127.0.0.9 --add-config connection_creation_rate=9
 kafka-configs --describe --entity-type users
 kafka-configs --describe --entity-type users --entity-type clients
 kafka-configs --describe --entity-type ips
 kafka-configs --alter --user a --delete-config SCRAM-SHA-256
 kafka-configs --describe --user a
-kafka-acls --add --allow-principal User:a --allow-principal User:b --operation Read --operation DescribeConfigs --topic t
+kafka-acls --add --allow-principal User:a --allow-principal User:b --operation Read --operation \
+DescribeConfigs --topic t
 kafka-acls --add --deny-principal User:c --deny-host 127.0.0.9 --topic t --resource-pattern-type PREFIXED
-kafka-acls --add --allow-principal User:d --producer --idempotent --consumer --topic u --group g --transactional-id x
+kafka-acls --add --allow-principal User:d --producer --idempotent --consumer --topic u --group g \
+--transactional-id x
 kafka-acls --add --allow-principal User:e --operation Alter --cluster
 kafka-acls --list
 kafka-acls --list --topic t

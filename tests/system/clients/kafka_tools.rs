@@ -1,4 +1,5 @@
-//! Apache Kafka's command line tools, on a ketcd broker and its files. A JVM runs many of them, one after another.
+//! Apache Kafka's command line tools, on a ketcd broker and its files. A JVM runs many of them, one after
+//! another.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -43,7 +44,8 @@ impl Tools {
         Java::Kafka.missing().inspect(|why| skip(why)).is_none().then_some(Self { bootstrap })
     }
 
-    /// Runs `tool` and returns its output. `@` in `arguments` is replaced by the bootstrap address. Panics if the tool fails.
+    /// Runs `tool` and returns its output. `@` in `arguments` is replaced by the bootstrap address. Panics if
+    /// the tool fails.
     pub fn run(&self, tool: &str, arguments: &[&str]) -> String {
         let (status, printed) = self.try_run(tool, arguments, "");
         assert_eq!(status, 0, "{tool} {arguments:?} printed:\n{printed}");

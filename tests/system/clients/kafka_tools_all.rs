@@ -86,6 +86,7 @@ fn document_shows_the_table_of_tools() {
     }
     assert!(
         text[start..end] == table(),
-        "the table in {DOCUMENT} has changed; update it: KETCD_BLESS=1 cargo test --test system document_shows"
+        "the table in {DOCUMENT} has changed; update it: KETCD_BLESS=1 cargo test --test system \
+         document_shows"
     );
 }

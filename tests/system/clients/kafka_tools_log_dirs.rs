@@ -1,4 +1,5 @@
-//! Apache Kafka's tool for reassignments that name log directories, on two brokers with two log directories each.
+//! Apache Kafka's tool for reassignments that name log directories, on two brokers with two log directories
+//! each.
 
 use std::path::Path;
 

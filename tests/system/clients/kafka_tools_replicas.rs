@@ -25,7 +25,8 @@ fn reassign_partitions_and_leader_election_move_replicas_and_leaders() {
     let bootstrap = ["--bootstrap-server", "@"];
     let topic = [&bootstrap[..], &["--topic", "tool-moves"]].concat();
     tools.run("TopicCommand", &[&topic[..], &["--create", "--replica-assignment", "1:2"]].concat());
-    // Each broker shows a change a little later, and the tool fails for a topic that its broker does not know yet.
+    // Each broker shows a change a little later, and the tool fails for a topic that its broker does not know
+    // yet.
     let describe = || tools.try_run("TopicCommand", &[&topic[..], &["--describe"]].concat(), "").1;
     until(&["Leader: 1", "Replicas: 1,2"], describe);
 

@@ -1,4 +1,5 @@
-//! Apache Kafka's command line tools: how each one is started, what it prints with ketcd, and the command of ketcd for the same task.
+//! Apache Kafka's command line tools: how each one is started, what it prints with ketcd, and the command of
+//! ketcd for the same task.
 
 /// The document that shows the table.
 pub const DOCUMENT: &str = "docs/compatibility.md";
@@ -13,7 +14,8 @@ pub struct Tool {
     ketcd: &'static str,
     /// Why it does not work, or what differs; empty if it works as with Kafka.
     remark: &'static str,
-    /// Separated by blanks. `@` is the broker, `OFFSETS`, `SEGMENT` and `EMPTY` are files and a directory of the test.
+    /// Separated by blanks. `@` is the broker, `OFFSETS`, `SEGMENT` and `EMPTY` are files and a directory of
+    /// the test.
     pub arguments: &'static str,
     /// A part of what it must print.
     pub prints: &'static str,
@@ -225,8 +227,8 @@ pub const TABLE: &[Tool] = &[
         "org.apache.kafka.tools.TransactionalMessageCopier",
         "",
         "",
-        "--broker-list @ --input-topic tools --input-partition 0 --output-topic copies --transactional-id copier \
-         --consumer-group copier --max-messages 2 --transaction-size 1",
+        "--broker-list @ --input-topic tools --input-partition 0 --output-topic copies --transactional-id \
+         copier --consumer-group copier --max-messages 2 --transaction-size 1",
         "\"totalProcessed\":2",
     )
     .in_own_jvm(),
@@ -244,7 +246,8 @@ pub const TABLE: &[Tool] = &[
         "`ketcd doctor`",
         "--bootstrap-server @ --topic empty --num-cluster-nodes 1 --offsets-for-times-supported true \
          --cluster-id-supported true --create-topics-supported true --describe-acls-supported true \
-         --describe-configs-supported true --idempotent-producer-supported true --expect-record-too-large-exception false",
+         --describe-configs-supported true --idempotent-producer-supported true \
+         --expect-record-too-large-exception false",
         "SUCCESS",
     ),
     tool(
@@ -263,14 +266,8 @@ pub const TABLE: &[Tool] = &[
         "does not support DESCRIBE_QUORUM",
     )
     .remark("No: the metadata is in etcd, see `etcdctl endpoint status`. `UnsupportedVersionException`"),
-    tool(
-        "kafka.tools.StorageTool",
-        "kafka-storage",
-        "",
-        "random-uuid",
-        "",
-    )
-    .remark("Not needed: a broker formats its directories itself"),
+    tool("kafka.tools.StorageTool", "kafka-storage", "", "random-uuid", "")
+        .remark("Not needed: a broker formats its directories itself"),
     tool(
         "org.apache.kafka.tools.JmxTool",
         "kafka-jmx",
@@ -282,26 +279,34 @@ pub const TABLE: &[Tool] = &[
     .remark("No: ketcd has no JVM. Its metrics are at `/metrics` of the admin port"),
     tool(
         "org.apache.kafka.tools.consumer.group.ShareGroupCommand",
-        "kafka-share-groups", "`ketcd group`", "--bootstrap-server @ --reset-offsets --group shared --topic tools --to-latest --execute", "NEW-OFFSET",
+        "kafka-share-groups",
+        "`ketcd group`",
+        "--bootstrap-server @ --reset-offsets --group shared --topic tools --to-latest --execute",
+        "NEW-OFFSET",
     ),
     tool(
         "org.apache.kafka.tools.consumer.ConsoleShareConsumer",
         "kafka-console-share-consumer",
         "",
-        "--bootstrap-server @ --topic tools --group console-share --max-messages 1 --timeout-ms 120000", "Processed a total of 1 messages",
+        "--bootstrap-server @ --topic tools --group console-share --max-messages 1 \
+         --timeout-ms 120000",
+        "Processed a total of 1 messages",
     )
     .in_own_jvm(),
     tool(
         "org.apache.kafka.tools.ShareConsumerPerformance",
         "kafka-share-consumer-perf-test",
         "",
-        "--bootstrap-server @ --topic tools --group measured --num-records 50 --timeout 120000", "data.consumed.in.nMsg",
+        "--bootstrap-server @ --topic tools --group measured --num-records 50 --timeout 120000",
+        "data.consumed.in.nMsg",
     ),
     tool(
         "org.apache.kafka.tools.VerifiableShareConsumer",
         "kafka-verifiable-share-consumer",
         "",
-        "--bootstrap-server @ --topic tools --group-id verifiable-share --max-messages 1 --offset-reset-strategy earliest", "offsets_acknowledged",
+        "--bootstrap-server @ --topic tools --group-id verifiable-share --max-messages 1 \
+         --offset-reset-strategy earliest",
+        "offsets_acknowledged",
     )
     .in_own_jvm(),
     tool(
@@ -328,14 +333,8 @@ pub const TABLE: &[Tool] = &[
         "sasl.oauthbearer.token.endpoint.url value is required",
     )
     .remark("It needs no broker"),
-    tool(
-        "kafka.tools.TestRaftServer",
-        "",
-        "",
-        "--help",
-        "Standalone raft server",
-    )
-    .remark("Not needed: it tests Kafka's own metadata quorum"),
+    tool("kafka.tools.TestRaftServer", "", "", "--help", "Standalone raft server")
+        .remark("Not needed: it tests Kafka's own metadata quorum"),
 ];
 
 /// The table of [`DOCUMENT`]: the tools that have a script.

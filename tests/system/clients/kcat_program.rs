@@ -125,8 +125,8 @@ impl Kcat {
         Ok(json!({"offsets": vec![-1; set.records.len()]}))
     }
 
-    /// Produces one record, and returns when the log has it. With `acks=0` kcat ends earlier, and the next run could overtake it on its
-    /// new connection.
+    /// Produces one record, and returns when the log has it. With `acks=0` kcat ends earlier, and the next
+    /// run could overtake it on its new connection.
     fn append(&self, command: &Value, arguments: &[String]) -> Result<(), String> {
         if command["acks"] != 0 {
             return self.run(arguments, b"").map(drop);

@@ -1,5 +1,5 @@
-//! MirrorMaker 2 copies a topic and the offsets of its groups from Apache Kafka to ketcd, and back, while `python/mirroring.py` moves the
-//! clients. It runs with the properties file of docs/migration.md.
+//! MirrorMaker 2 copies a topic and the offsets of its groups from Apache Kafka to ketcd, and back, while
+//! `python/mirroring.py` moves the clients. It runs with the properties file of docs/migration.md.
 
 use std::collections::BTreeSet;
 use std::path::Path;
@@ -101,7 +101,8 @@ fn compare_and_repair(file: &Path) -> String {
     text
 }
 
-/// The topic's own settings that the other cluster lacks. MirrorMaker makes them also of what is set there for all brokers.
+/// The topic's own settings that the other cluster lacks. MirrorMaker makes them also of what is set there
+/// for all brokers.
 fn different_settings(kafka: &Broker, ketcd: &Broker) -> Vec<String> {
     let [one, other] = [kafka, ketcd]
         .map(|broker| broker.run(&["config", "describe", "--topic", "orders", "-o", "plain"]).ok());

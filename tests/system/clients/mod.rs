@@ -1,11 +1,13 @@
-//! Runs unmodified clients of independent families against the real binary: every client reads what the others write.
+//! Runs unmodified clients of independent families against the real binary: every client reads what the
+//! others write.
 //!
-//! Read `scenarios.rs` first: each function is one requirement for every client. The files named after a client list the scenarios that
-//! apply to it. Each client is a separate program (`python/`, `node/`, `java/`, `go/`, or kcat itself). It gets commands over a pipe
-//! (`agent.rs`), and serves one test at a time (`fixture.rs`). All clients share one broker, except in the cases that kill or change it.
+//! Read `scenarios.rs` first: each function is one requirement for every client. The files named after a
+//! client list the scenarios that apply to it. Each client is a separate program (`python/`, `node/`,
+//! `java/`, `go/`, or kcat itself). It gets commands over a pipe (`agent.rs`), and serves one test at a time
+//! (`fixture.rs`). All clients share one broker, except in the cases that kill or change it.
 //!
-//! `KETCD_TEST_BOOTSTRAP` names a running broker to test; `KETCD_TEST_BROKER` names another program to start (`tests/setup/kafka-node.sh`
-//! for Apache Kafka).
+//! `KETCD_TEST_BOOTSTRAP` names a running broker to test; `KETCD_TEST_BROKER` names another program to start
+//! (`tests/setup/kafka-node.sh` for Apache Kafka).
 
 mod agent;
 mod compaction;

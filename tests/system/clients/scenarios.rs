@@ -69,7 +69,8 @@ pub fn administers_topics(family: Family) {
     assert_eq!(clients.refused(family, &about("delete_topic")), UNKNOWN_TOPIC_OR_PARTITION);
 }
 
-/// Uses a separate topic: a producer may request metadata of its topic again after the deletion, and so create it again.
+/// Uses a separate topic: a producer may request metadata of its topic again after the deletion, and so
+/// create it again.
 pub fn deletes_records_before_an_offset(family: Family) {
     let Some(clients) = &with(family) else { return };
     let topic = format!("{}-shortened", family.name());
@@ -195,9 +196,11 @@ pub fn writes_all_codecs_with_all_acks(family: Family) {
     }
 }
 
-/// Each client writes the standard records once with every codec, and all readers share the topics. Returns the beginning of their names.
+/// Each client writes the standard records once with every codec, and all readers share the topics. Returns
+/// the beginning of their names.
 fn written_by(clients: &Clients, writer: Family) -> String {
-    /// The number of attempts, and whether the last one succeeded. After a failure the next reader begins with new topics.
+    /// The number of attempts, and whether the last one succeeded. After a failure the next reader begins
+    /// with new topics.
     type Attempts = Mutex<(u32, bool)>;
     static WRITTEN: LazyLock<BTreeMap<Family, Attempts>> =
         LazyLock::new(|| Family::ALL.map(|family| (family, Mutex::default())).into());
@@ -324,8 +327,8 @@ fn first_difference(read: &[usize], expected: &[usize]) -> String {
     )
 }
 
-/// A retrying idempotent producer writes while the broker is killed and restarted three times: every acknowledged record is stored once
-/// and in order, also after a clean stop.
+/// A retrying idempotent producer writes while the broker is killed and restarted three times: every
+/// acknowledged record is stored once and in order, also after a clean stop.
 pub fn loses_and_duplicates_nothing_when_broker_is_killed(family: Family) {
     const PARTITIONS: usize = 3;
     const KILLS: usize = 3;

@@ -1,7 +1,8 @@
-//! The command and the web UI decode the records of confluent-kafka's serializers, with the schemas of Apicurio Registry. What the
-//! command encodes has the same bytes as theirs.
+//! The command and the web UI decode the records of confluent-kafka's serializers, with the schemas of
+//! Apicurio Registry. What the command encodes has the same bytes as theirs.
 //!
-//! The registry keeps its schemas in memory: `tests/setup/apicurio.sh` builds it without the module that stores them in a topic.
+//! The registry keeps its schemas in memory: `tests/setup/apicurio.sh` builds it without the module that
+//! stores them in a topic.
 
 use harness::{Broker, Process, Weight, peers, repository, skip};
 use serde_json::{Value, json};
@@ -13,7 +14,10 @@ const LISTENING: &str = "Listening on: ";
 const VALUES: [(&str, &str); 3] = [
     (
         "avro",
-        r#"{"order_id":9007199254740993,"customer":{"full_name":"Zoë"},"at":"2024-02-29T12:30:00Z","total":"12.30","token":"00000000-0000-0000-0000-000000000001","note":"fragile"}"#,
+        concat!(
+            r#"{"order_id":9007199254740993,"customer":{"full_name":"Zoë"},"at":"2024-02-29T12:30:00Z","#,
+            r#""total":"12.30","token":"00000000-0000-0000-0000-000000000001","note":"fragile"}"#,
+        ),
     ),
     (
         "protobuf",
@@ -58,7 +62,8 @@ fn record_in_web_ui(broker: &Broker, topic: &str) -> Value {
     serde_json::from_str::<Value>(&body).unwrap()["records"][0].take()
 }
 
-/// On a busy machine the registry may miss the decoder's time limit, so this looks again until `look` shows no such error.
+/// On a busy machine the registry may miss the decoder's time limit, so this looks again until `look` shows
+/// no such error.
 fn in_time(look: impl Fn() -> Value) -> Value {
     harness::eventually_blocking("the registry responds in time", || {
         let seen = look();

@@ -269,7 +269,8 @@ fn ketcds_commands_log_in_with_the_settings_of_other_clients() {
     let secured = SecureBroker::with_passwords();
     let file = secured.folder.path().join("client.properties");
     let settings = format!(
-        "security.protocol=SASL_SSL\nssl.truststore.location={}\nsasl.mechanism=SCRAM-SHA-512\nsasl.username=alice\nsasl.password=wonder-land\n",
+        "security.protocol=SASL_SSL\nssl.truststore.location={}\nsasl.mechanism=SCRAM-SHA-512\n\
+         sasl.username=alice\nsasl.password=wonder-land\n",
         secured.file("ca.pem")
     );
     std::fs::write(&file, settings).unwrap();
@@ -340,9 +341,9 @@ fn java_client_logs_in_with_a_delegation_token() {
     token(&["--renew", "--renew-time-period", "-1", "--hmac", hmac]);
     let settings = broker.data().join("token.properties");
     let login = format!(
-        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\nsasl.jaas.config=\
-         org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{id}\" password=\"{hmac}\" \
-         tokenauth=\"true\";\n"
+        "security.protocol=SASL_PLAINTEXT\nsasl.mechanism=SCRAM-SHA-256\n\
+         sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required username=\"{id}\" \
+         password=\"{hmac}\" tokenauth=\"true\";\n"
     );
     std::fs::write(&settings, login).unwrap();
     let settings = settings.display().to_string();

@@ -7,7 +7,8 @@ use crate::clients::kafka_tools::{Tools, assert_contains};
 
 pub const SHARE_GROUPS: &str = "org.apache.kafka.tools.consumer.group.ShareGroupCommand";
 
-/// What `ShareAnswers.java` prints with Apache Kafka. `KETCD_TEST_BROKER=tests/setup/kafka-node.sh KETCD_BLESS=1` writes it.
+/// What `ShareAnswers.java` prints with Apache Kafka.
+/// `KETCD_TEST_BROKER=tests/setup/kafka-node.sh KETCD_BLESS=1` writes it.
 const KAFKA_RESPONSES: &str = "tests/fixtures/golden/kafka-4.3.1/share_answers.txt";
 
 /// The deliberate differences: a part of Kafka's answers, and what ketcd has in its place.

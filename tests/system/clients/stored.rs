@@ -1,5 +1,5 @@
-//! The batch headers in the broker's log files. They show whether a client silently sends uncompressed batches, as librdkafka does for
-//! some advertised Produce versions.
+//! The batch headers in the broker's log files. They show whether a client silently sends uncompressed
+//! batches, as librdkafka does for some advertised Produce versions.
 
 use std::path::Path;
 

@@ -1,4 +1,5 @@
-//! Tests the checker with handwritten histories: a valid one passes, and each kind of violation is reported as its class.
+//! Tests the checker with handwritten histories: a valid one passes, and each kind of violation is reported
+//! as its class.
 
 use harness::load::checker::{FINAL, Violation, check};
 use harness::load::history::{Entry, Op, Run, State, runs};
@@ -214,7 +215,10 @@ fn history_lines_round_trip() {
         let back: Entry = serde_json::from_str(&text).unwrap();
         assert_eq!(serde_json::to_string(&back).unwrap(), text);
     }
-    let line = r#"{"at":5,"client":"x","op":"send","state":"ok","partition":1,"producer":2,"first":3,"count":4,"offset":5}"#;
+    let line = concat!(
+        r#"{"at":5,"client":"x","op":"send","state":"ok","partition":1,"producer":2,"first":3,"#,
+        r#""count":4,"offset":5}"#,
+    );
     let entry: Entry = serde_json::from_str(line).unwrap();
     assert_eq!(serde_json::to_string(&entry).unwrap(), line);
 }

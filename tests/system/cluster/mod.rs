@@ -1,5 +1,5 @@
-//! Fault injection in a cluster of real processes: faults of network, machines and operators, under the load of two real client
-//! libraries. One checker verifies all responses that the clients got.
+//! Fault injection in a cluster of real processes: faults of network, machines and operators, under the load
+//! of two real client libraries. One checker verifies all responses that the clients got.
 //!
 //! Read first: `history` (what is recorded), `checker` (the invariants), `scenarios` (the faults).
 

@@ -18,7 +18,8 @@ const DEAD_LETTERS: &str = "dlq.load";
 #[derive(Clone, Copy, PartialEq, Eq)]
 pub enum LeaderFaults {
     Killed,
-    /// The response of such a leader can arrive after those of its successor. But that leader confirms nothing.
+    /// The response of such a leader can arrive after those of its successor. But that leader confirms
+    /// nothing.
     PausedOrCutOff,
 }
 
@@ -59,8 +60,8 @@ impl ShareConsumers {
         }
     }
 
-    /// Stops the producers of the load. Checks that each group got every record, that no leader forgot an acknowledgement, and that the
-    /// dead-letter topic has those that it rejected.
+    /// Stops the producers of the load. Checks that each group got every record, that no leader forgot an
+    /// acknowledgement, and that the dead-letter topic has those that it rejected.
     pub async fn finish(self, cluster: &Cluster, load: &mut Load, faults: LeaderFaults) {
         load.senders_stop().await;
         load.clients_stop().await;

@@ -49,8 +49,8 @@ fn brokers(name: &str) -> Option<Vec<BrokerConfig>> {
     Some(brokers_of(name, &overlay(name)?))
 }
 
-/// The configuration of the brokers of an overlay. A key without effect is a mistake in `deploy/`, and so is any warning but the one
-/// that the overlays with an open listener must get.
+/// The configuration of the brokers of an overlay. A key without effect is a mistake in `deploy/`, and so is
+/// any warning but the one that the overlays with an open listener must get.
 pub fn brokers_of(name: &str, objects: &[Value]) -> Vec<BrokerConfig> {
     let set = named(objects, "StatefulSet", "ketcd");
     let container = &set["spec"]["template"]["spec"]["containers"][0];

@@ -18,7 +18,8 @@ fn sort_lists(value: &mut Value) {
     }
 }
 
-/// Removes the protocols of listeners that do not exist: with kustomize, each listener that a component may add has one.
+/// Removes the protocols of listeners that do not exist: with kustomize, each listener that a component may
+/// add has one.
 fn remove_unused_protocols(data: &mut Value) {
     let listeners = data["KETCD_LISTENERS"].as_str().unwrap().to_owned();
     let names: Vec<_> = listeners.split(',').filter_map(|listener| listener.split("://").next()).collect();
@@ -28,8 +29,8 @@ fn remove_unused_protocols(data: &mut Value) {
     data["KETCD_LISTENER_SECURITY_PROTOCOL_MAP"] = used.into();
 }
 
-/// Moves the brokers' configuration from the ConfigMap of kustomize to the variables of the pods, where the chart has it. Kubernetes
-/// replaces `$$` in variables by `$`.
+/// Moves the brokers' configuration from the ConfigMap of kustomize to the variables of the pods, where the
+/// chart has it. Kubernetes replaces `$$` in variables by `$`.
 fn inline_configuration(objects: &mut Vec<Value>) {
     let is_configuration =
         |object: &Value| object["kind"] == "ConfigMap" && object["data"]["KETCD_LISTENERS"].is_string();
@@ -47,8 +48,9 @@ fn inline_configuration(objects: &mut Vec<Value>) {
     }
 }
 
-/// The objects by kind and name, without expected differences: the place of the brokers' configuration; helm creates no namespaces, keeps
-/// its claim by an annotation, binds it with a job, and names its brokers in the first alert.
+/// The objects by kind and name, without expected differences: the place of the brokers' configuration; helm
+/// creates no namespaces, keeps its claim by an annotation, binds it with a job, and names its brokers in the
+/// first alert.
 fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
     inline_configuration(&mut objects);
     objects.retain(|object| {

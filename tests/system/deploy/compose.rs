@@ -1,12 +1,14 @@
-//! What Compose files do with the image `kafka`. Their services share one [`Container`], each with an address and a data directory of its own.
+//! What Compose files do with the image `kafka`. Their services share one [`Container`], each with an address
+//! and a data directory of its own.
 
 use harness::etcd::Release;
 use harness::skip;
 
 use super::container::Container;
 
-const VARIABLES: &str = "SHELL=sh CLUSTER_ID=4L6g3nShT-eMCtK--X86sw KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER \
-    KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0 KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS=1 KETCD_ADMIN_LISTEN=127.0.0.1:0 KETCD_TIMEOUT=120s";
+const VARIABLES: &str = "SHELL=sh CLUSTER_ID=4L6g3nShT-eMCtK--X86sw \
+    KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0 \
+    KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS=1 KETCD_ADMIN_LISTEN=127.0.0.1:0 KETCD_TIMEOUT=120s";
 
 /// Functions of the shell. The first argument of each is the id of a node.
 const FUNCTIONS: &str = r#"
@@ -43,7 +45,10 @@ fn three_voters_are_one_cluster_that_survives_the_loss_of_each_and_a_restart_of_
     services.ok("job=$!; up 1; up 2; up 3; wait $job");
 
     for (lost, other) in [(1, 2), (2, 3), (3, 1)] {
-        services.ok(&format!("healthy {other} && crash {lost} && echo {lost} | ketcd topic produce orders --idempotent -b kafka{other}"));
+        services.ok(&format!(
+            "healthy {other} && crash {lost} && echo {lost} | ketcd topic produce orders --idempotent -b \
+             kafka{other}"
+        ));
         if lost != 2 {
             services.ok(&format!("rm -r /data{lost}"));
         }
@@ -58,7 +63,8 @@ fn three_voters_are_one_cluster_that_survives_the_loss_of_each_and_a_restart_of_
         "etcd has no cluster of this name",
     );
     services.ok("up 1; up 2; up 3; healthy 2");
-    let consumer = "kafka-console-consumer --bootstrap-server kafka2:9092 --topic orders --from-beginning --max-messages 3";
+    let consumer = "kafka-console-consumer --bootstrap-server kafka2:9092 --topic orders --from-beginning \
+         --max-messages 3";
     services.ok(&format!(r#"test "$({consumer} | xargs)" = '1 2 3'"#));
 }
 
@@ -77,7 +83,9 @@ fn broker_refuses_a_new_cluster_that_has_the_id_of_its_own() {
     services.ok("stop 2 && crash 1 && rm -r /data1");
 
     // The revision of the new etcd passes the one that broker 2 has seen.
-    services.ok("up 1 controller; up 3 broker; healthy 3 && for n in $(seq 30); do ketcd topic create new$n -b kafka3 || exit; done");
+    services
+        .ok("up 1 controller; up 3 broker; healthy 3 && for n in $(seq 30); do ketcd topic create new$n -b \
+         kafka3 || exit; done");
     services.fails("up 2 broker; wait $(pid 2)", 78, "etcd lacks the change of revision");
     services.ok("ls /data2/old-0");
 }
@@ -108,7 +116,9 @@ fn cluster_whose_other_voters_have_lost_their_volumes_is_restored_from_the_last_
 
     // The steps of docs/compose.md.
     services.ok("test ! -e /data2/etcd/member && crash 1 && cub kafka-ready -b kafka2:9092 2 120");
-    services.ok("ketcd meta restore /data1 --replace --yes --etcd http://kafka2:9093 --cluster ketcd && rm -r /data1/etcd");
+    services
+        .ok("ketcd meta restore /data1 --replace --yes --etcd http://kafka2:9093 --cluster ketcd && rm -r \
+         /data1/etcd");
     services.ok("up 1; cub kafka-ready -b kafka1:9092 3 120 && healthy 1");
     services.ok(r#"test "$(ketcd topic consume orders --from start -n 1 -b kafka2)" = kept"#);
 }
@@ -116,7 +126,8 @@ fn cluster_whose_other_voters_have_lost_their_volumes_is_restored_from_the_last_
 #[test]
 fn consumer_reads_a_partition_again_that_had_no_leader_for_a_while() {
     let Some(mut services) = start(ONE_VOTER) else { return };
-    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export KETCD_BROKERS=kafka2");
+    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export \
+         KETCD_BROKERS=kafka2");
     services.ok("ketcd topic create t -p 2 -r 1 && echo first | ketcd topic produce t");
     services.exec(r"ketcd topic consume t --from start -n 3 -f 'got %s\n' & consumer=$!", "got first");
 
@@ -154,7 +165,8 @@ fn consumer_goes_on_without_its_only_bootstrap_broker() {
     else {
         return;
     };
-    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export KETCD_BROKERS=kafka2");
+    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092 && export \
+         KETCD_BROKERS=kafka2");
     services.ok("ketcd topic create t -p 2 -r 2 && echo first | ketcd topic produce t");
     services.exec(r"ketcd topic consume t -b kafka3 -g g --from start -f 'got %s\n' &", "got first");
 
@@ -175,7 +187,8 @@ fn volume_of_bitnami_has_the_settings_and_gets_the_records() {
     services.ok("echo listeners=PLAINTEXT://localhost:9192 >/bitnami/kafka/config/server.properties");
 
     services.ok("env -u KETCD_ADMIN_LISTEN KAFKA_LOG_DIR=/tmp/text /etc/kafka/docker/run &");
-    services.ok("echo a | kafka-console-producer --bootstrap-server localhost:9192 --topic t && ls /bitnami/kafka/data/t-0");
+    services.ok("echo a | kafka-console-producer --bootstrap-server localhost:9192 --topic t && ls \
+         /bitnami/kafka/data/t-0");
 }
 
 #[test]
@@ -204,7 +217,9 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
     else {
         return;
     };
-    services.ok("echo listeners=PLAINTEXT://:9092 >file; echo log.dir /own >>file; kafka-server-start.sh file --override num.partitions=5 --override=unknown.key=1 &");
+    services
+        .ok("echo listeners=PLAINTEXT://:9092 >file; echo log.dir /own >>file; kafka-server-start.sh file \
+         --override num.partitions=5 --override=unknown.key=1 &");
 
     for check in [
         "kafka-topics -list --bootstrap-server=PLAINTEXT://localhost:9092 '||' exit 1",
@@ -212,10 +227,13 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
         "kafka-topics --bootstrap-server localhost:9092 --describe | grep 'PartitionCount: 5'",
         "kafka-cluster.sh cluster-id --bootstrap-server localhost:9092 | grep -x \"Cluster ID: $CLUSTER_ID\"",
         "kafka-broker-api-versions --bootstrap-server localhost:9092",
-        "kafka-metadata-quorum.sh --bootstrap-server localhost:9092 describe --status | grep '^LeaderId: *[0-9]'",
-        "kafka-configs --bootstrap-server localhost:9092 --alter --entity-type users --entity-name a --add-config 'SCRAM-SHA-256=[password=b]'",
+        "kafka-metadata-quorum.sh --bootstrap-server localhost:9092 describe --status | grep '^LeaderId: \
+         *[0-9]'",
+        "kafka-configs --bootstrap-server localhost:9092 --alter --entity-type users --entity-name a \
+         --add-config 'SCRAM-SHA-256=[password=b]'",
         "ls /own/meta.properties",
-        "kafka-topics --bootstrap-server localhost:9092 --describe --under-replicated-partitions 2>&1 | grep 'ketcd cluster health'",
+        "kafka-topics --bootstrap-server localhost:9092 --describe --under-replicated-partitions 2>&1 | grep \
+         'ketcd cluster health'",
     ] {
         services.ok(check);
     }
@@ -225,7 +243,8 @@ fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
 #[test]
 fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
     let variables = "KAFKA_OPTS=-Djava.security.auth.login.config=/jaas KAFKA_SASL_ENABLED_MECHANISMS=PLAIN \
-        KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
+        KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN \
+        KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
     let Some(mut services) = start(variables) else { return };
     services.ok(r#"echo 'KafkaServer { PlainLoginModule required username=app password=one user_app = "one"; }; // the broker
         KafkaClient { PlainLoginModule required username=app password=one; };' >/jaas"#);
@@ -242,15 +261,20 @@ fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
 #[test]
 fn broker_of_bitnami_starts_with_sasl_and_only_the_users_of_clients() {
     let variables = "KAFKA_CLIENT_USERS=a;b KAFKA_CLIENT_PASSWORDS=one;two \
-        KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN KAFKA_CFG_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
+        KAFKA_CFG_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN \
+        KAFKA_CFG_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
     let Some(mut services) = start(variables) else { return };
     services.exec("/etc/kafka/docker/run &", "Kafka Server started");
-    services.ok("ketcd topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=b -X sasl.password=two");
+    services.ok(
+        "ketcd topic list -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username=b -X \
+         sasl.password=two",
+    );
 }
 
 #[test]
 fn broker_of_bitnami_finds_its_mounted_certificates_and_asks_clients_for_theirs() {
-    let variables = "KAFKA_CERTIFICATE_PASSWORD_FILE=/etc/kafka/secrets/store-password KAFKA_CFG_ADVERTISED_LISTENERS=SSL://localhost:9092";
+    let variables = "KAFKA_CERTIFICATE_PASSWORD_FILE=/etc/kafka/secrets/store-password \
+         KAFKA_CFG_ADVERTISED_LISTENERS=SSL://localhost:9092";
     let Some(mut services) = start(variables) else { return };
     services.ok("certs=/opt/bitnami/kafka/config/certs; mkdir -p $certs && cd /etc/kafka/secrets");
     services.ok("cp keytool.p12 $certs/kafka.keystore.jks && cp trust.jks $certs/kafka.truststore.jks");
@@ -264,13 +288,18 @@ fn broker_of_bitnami_finds_its_mounted_certificates_and_asks_clients_for_theirs(
 
 #[test]
 fn variable_with_dashes_reaches_the_broker_and_each_mechanism_gets_its_own_password() {
-    let variables = "KAFKA_LISTENERS=PLAINTEXT://:9092,IN://:9094 KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,IN:SASL_PLAINTEXT \
+    let variables = "KAFKA_LISTENERS=PLAINTEXT://:9092,IN://:9094 \
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,IN:SASL_PLAINTEXT \
         KAFKA_INTER_BROKER_LISTENER_NAME=IN KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-256,SCRAM-SHA-512 \
         KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=SCRAM-SHA-512";
     let Some(mut services) = start(variables) else { return };
-    services.ok("env 'KAFKA_LISTENER_NAME_IN_SCRAM-SHA-512_SASL_JAAS_CONFIG=ScramLoginModule required username=a password=two;' /etc/confluent/docker/run &");
+    services.ok(
+        "env 'KAFKA_LISTENER_NAME_IN_SCRAM-SHA-512_SASL_JAAS_CONFIG=ScramLoginModule required username=a \
+         password=two;' /etc/confluent/docker/run &",
+    );
 
-    services.ok("kafka-configs --bootstrap-server=:9092 --alter --user a --add-config 'SCRAM-SHA-256=[password=o,ne],SCRAM-SHA-512=[password=two]'");
+    services.ok("kafka-configs --bootstrap-server=:9092 --alter --user a --add-config \
+         'SCRAM-SHA-256=[password=o,ne],SCRAM-SHA-512=[password=two]'");
     let login = "ketcd topic list -b localhost:9094 -X security.protocol=SASL_PLAINTEXT -X sasl.username=a";
     services.ok(&format!("{login} -X sasl.mechanism=SCRAM-SHA-256 -X sasl.password=o,ne"));
     services.ok(&format!("{login} -X sasl.mechanism=SCRAM-SHA-512 -X sasl.password=two"));
@@ -337,7 +366,10 @@ fn broker_with_logins_says_that_its_web_ui_also_needs_a_token() {
 #[test]
 fn web_ui_is_closed_until_the_printed_variable_is_set() {
     let Some(mut services) = start("") else { return };
-    let request = r#"bash -c "exec 3<>/dev/tcp/kafka1/9192 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && grep '200 OK' <&3""#;
+    let request = concat!(
+        r#"bash -c "exec 3<>/dev/tcp/kafka1/9192 && printf 'GET / HTTP/1.0\r\n\r\n' >&3 && grep '200 "#,
+        r#"OK' <&3""#,
+    );
     services.exec("env -u KETCD_ADMIN_LISTEN /etc/kafka/docker/run &", "KETCD_ADMIN_LISTEN=:9192 opens it");
     services.fails(request, 1, "Connection refused");
 

@@ -1,5 +1,5 @@
-//! A root folder with the files of the image `kafka`, in namespaces of its own. No container engine is needed; the programs in `/usr` are
-//! those of this machine.
+//! A root folder with the files of the image `kafka`, in namespaces of its own. No container engine is
+//! needed; the programs in `/usr` are those of this machine.
 
 use std::io::{BufRead as _, BufReader, Write as _};
 use std::path::Path;
@@ -8,7 +8,8 @@ use std::process::{Child, ChildStdout, Stdio};
 use harness::{namespaces, process, program, skip};
 use tempfile::TempDir;
 
-/// Enters the root folder `$1`, with the program `$2`. The shell is process 1, runs the start script, and takes commands like `docker exec`.
+/// Enters the root folder `$1`, with the program `$2`. The shell is process 1, runs the start script, and
+/// takes commands like `docker exec`.
 const ENTER: &str = r#"
 set -e
 cd "$1"

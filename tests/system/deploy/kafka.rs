@@ -2,7 +2,8 @@
 
 use harness::{Ports, Process, program};
 
-/// Starts the script with these variables, waits for the line that other programs wait for, and creates a topic on the broker at `port`.
+/// Starts the script with these variables, waits for the line that other programs wait for, and creates a
+/// topic on the broker at `port`.
 fn assert_starts(variables: &[(&str, &str)], port: u16, login: &[&str]) {
     let folder = harness::directory();
     let path = format!("PATH={}:/usr/bin:/bin", program::path().parent().unwrap().display());

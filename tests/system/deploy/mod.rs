@@ -1,5 +1,5 @@
-//! Tests of `deploy/`: every overlay and every example of the chart is rendered with the code of kustomize and helm, validated
-//! like in the API server (`render/main.go`), and read by the broker.
+//! Tests of `deploy/`: every overlay and every example of the chart is rendered with the code of kustomize
+//! and helm, validated like in the API server (`render/main.go`), and read by the broker.
 
 mod brokers;
 mod chart;

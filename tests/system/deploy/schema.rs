@@ -1,4 +1,5 @@
-//! The part of the chart's `values.schema.json` that describes `config` is generated from the registry of keys.
+//! The part of the chart's `values.schema.json` that describes `config` is generated from the registry of
+//! keys.
 
 use ketcd::config::key::{Check, Key, Kind, Unit};
 use ketcd::config::registry::BROKER_KEYS;
@@ -10,7 +11,9 @@ const BOOLEAN: &str = "^(true|True|TRUE|false|False|FALSE)$";
 const FRACTION: &str = "^-?[0-9]*[.]?[0-9]+([eE][-+]?[0-9]+)?$";
 const NODE_ID: &str = "^([0-9]+|[0-9]*[{]([0-9]+[+])?ordinal[}])?$";
 const SIZE: &str = "^(-?[0-9]+|[0-9.]+ *([kKmMgGtTpP][iI]?)?[bB]?)$";
-const TIME: &str = "^(-?[0-9]+|([0-9.]+ *(ms|msec|millis|s|sec|secs|seconds?|m|min|mins|minutes?|h|hr|hrs|hours?|d|days?|w|weeks?|M|months?|y|years?) *)+)$";
+const TIME: &str = "^(-?[0-9]+|([0-9.]+ \
+     *(ms|msec|millis|s|sec|secs|seconds?|m|min|mins|minutes?|h|hr|hrs|hours?|d|days?|w|weeks?|M|months?|y|\
+     years?) *)+)$";
 
 /// The starts of the keys that Kafka takes for a single listener.
 const OF_LISTENERS: [&str; 6] = [
@@ -33,7 +36,8 @@ fn quoted_number(key: &Key) -> &'static str {
     }
 }
 
-/// The schemas of `listener.name.NAME.KEY` and `listener.name.NAME.MECHANISM.KEY`, by the patterns of their names.
+/// The schemas of `listener.name.NAME.KEY` and `listener.name.NAME.MECHANISM.KEY`, by the patterns of their
+/// names.
 fn keys_of_listeners() -> Map<String, Value> {
     let keys = BROKER_KEYS.iter().filter(|key| OF_LISTENERS.iter().any(|start| key.name.starts_with(start)));
     let pattern =

@@ -1,15 +1,20 @@
-//! What the modules of Testcontainers do with the image `kafka`: they set variables, write a start script, and wait for a line.
+//! What the modules of Testcontainers do with the image `kafka`: they set variables, write a start script,
+//! and wait for a line.
 
 use harness::TIMEOUT;
 
 use super::container::Container;
 
-const COMMON: &str = "KAFKA_INTER_BROKER_LISTENER_NAME=BROKER KAFKA_BROKER_ID=1 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 \
-    KAFKA_LOG_FLUSH_INTERVAL_MESSAGES=9223372036854775807 KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0";
-const KRAFT: &str = "KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092,CONTROLLER://0.0.0.0:9094 KAFKA_NODE_ID=1 \
-    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT KAFKA_PROCESS_ROLES=broker,controller \
-    KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:9094";
-const ZOOKEEPER: &str = "KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092 KAFKA_ZOOKEEPER_CONNECT=localhost:2181 \
+const COMMON: &str = "KAFKA_INTER_BROKER_LISTENER_NAME=BROKER KAFKA_BROKER_ID=1 \
+    KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 KAFKA_LOG_FLUSH_INTERVAL_MESSAGES=9223372036854775807 \
+    KAFKA_GROUP_INITIAL_REBALANCE_DELAY_MS=0";
+const KRAFT: &str = "KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092,CONTROLLER://\
+    0.0.0.0:9094 KAFKA_NODE_ID=1 \
+    KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,CONTROLLER:PLAINTEXT \
+    KAFKA_PROCESS_ROLES=broker,controller KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER \
+    KAFKA_CONTROLLER_QUORUM_VOTERS=1@localhost:9094";
+const ZOOKEEPER: &str = "KAFKA_LISTENERS=PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092 \
+    KAFKA_ZOOKEEPER_CONNECT=localhost:2181 \
     KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT";
 
 // The parts of the start scripts.
@@ -29,14 +34,16 @@ const RUNNING: &str = "Transitioning from RECOVERY to RUNNING";
 const SERVER_STARTED: &str = "Kafka Server started";
 const ID_STARTED: &str = "[KafkaServer id=1] started";
 
-/// Runs a start script. Each step is a command and the line to wait for after it. In the end, a group must get a record.
+/// Runs a start script. Each step is a command and the line to wait for after it. In the end, a group must
+/// get a record.
 fn assert_serves(shell: &str, variables: &[&str], script: &[&str], steps: &[(&str, &str)]) {
     let variables = format!("SHELL={shell} {COMMON} {}", variables.join(" "));
     let Some(mut container) = Container::start(&variables, &script.join("\n")) else { return };
 
     let options = format!("-b localhost:9093 --timeout {}s", TIMEOUT.as_secs());
     let client = format!(
-        "echo works | ketcd topic produce t {options} && ketcd topic consume t -g g --from start -e -f 'it %s\\n' {options} || exit"
+        "echo works | ketcd topic produce t {options} && ketcd topic consume t -g g --from start -e -f 'it \
+         %s\\n' {options} || exit"
     );
     for (command, awaited) in steps.iter().chain([&(&*client, "it works")]) {
         container.exec(command, awaited);
@@ -84,16 +91,17 @@ fn java_and_node_start_cp_kafka_without_zookeeper() {
 
 /// What `withSaslSslListener` sets, besides the listeners.
 const SASL_SSL: &str = "KAFKA_SSL_PROTOCOL=TLSv1.2 KAFKA_SASL_ENABLED_MECHANISMS=SCRAM-SHA-512 \
-    KAFKA_SSL_KEYSTORE_LOCATION=/etc/kafka/secrets/keytool.p12 KAFKA_SSL_KEYSTORE_PASSWORD=store-secret KAFKA_SSL_KEYSTORE_TYPE=PKCS12 \
-    KAFKA_SSL_TRUSTSTORE_LOCATION=/etc/kafka/secrets/trust.p12 KAFKA_SSL_TRUSTSTORE_PASSWORD=store-secret KAFKA_SSL_TRUSTSTORE_TYPE=PKCS12";
+    KAFKA_SSL_KEYSTORE_LOCATION=/etc/kafka/secrets/keytool.p12 KAFKA_SSL_KEYSTORE_PASSWORD=store-secret \
+    KAFKA_SSL_KEYSTORE_TYPE=PKCS12 KAFKA_SSL_TRUSTSTORE_LOCATION=/etc/kafka/secrets/trust.p12 \
+    KAFKA_SSL_TRUSTSTORE_PASSWORD=store-secret KAFKA_SSL_TRUSTSTORE_TYPE=PKCS12";
 const SECURE_LISTENERS: &str =
     "KAFKA_LISTENERS=SECURE://0.0.0.0:9096,PLAINTEXT://0.0.0.0:9093,BROKER://0.0.0.0:9092";
 
 /// A command that writes a record to the listener SECURE, and then prints `secure`.
 fn produce_securely(settings: &str) -> String {
     format!(
-        "echo a | ketcd topic produce s -b localhost:9096 --timeout {}s -X ssl.truststore.location=/etc/kafka/secrets/trust.jks \
-         {settings} && echo it is secure || exit",
+        "echo a | ketcd topic produce s -b localhost:9096 --timeout {}s -X \
+         ssl.truststore.location=/etc/kafka/secrets/trust.jks {settings} && echo it is secure || exit",
         TIMEOUT.as_secs()
     )
 }
@@ -103,10 +111,11 @@ fn node_adds_a_listener_with_sasl_ssl_and_its_user_with_and_without_zookeeper() 
     let map = "KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SASL_SSL";
     let advertise = format!("{ADVERTISE},SECURE://localhost:9096");
     let produce = produce_securely(
-        "-X security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=app-user -X sasl.password=app-secret",
+        "-X security.protocol=SASL_SSL -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=app-user -X \
+         sasl.password=app-secret",
     );
-    let add_user = "kafka-configs --alter --zookeeper localhost:2181 --entity-type users --entity-name app-user \
-        --add-config 'SCRAM-SHA-512=[password=app-secret]' || exit";
+    let add_user = "kafka-configs --alter --zookeeper localhost:2181 --entity-type users --entity-name \
+        app-user --add-config 'SCRAM-SHA-512=[password=app-secret]' || exit";
     assert_serves(
         "bash",
         &[ZOOKEEPER, SASL_SSL, SECURE_LISTENERS, map],
@@ -123,11 +132,14 @@ fn node_adds_a_listener_with_sasl_ssl_and_its_user_with_and_without_zookeeper() 
 
 #[test]
 fn stores_and_their_passwords_are_found_by_the_names_of_their_files() {
-    let stores = "KAFKA_SSL_KEYSTORE_FILENAME=keytool-key-password.jks KAFKA_SSL_KEYSTORE_CREDENTIALS=store-password \
-        KAFKA_SSL_KEY_CREDENTIALS=key-password KAFKA_SSL_TRUSTSTORE_FILENAME=trust.p12 KAFKA_SSL_TRUSTSTORE_CREDENTIALS=store-password \
-        KAFKA_SSL_CLIENT_AUTH=required KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SSL";
+    let stores = "KAFKA_SSL_KEYSTORE_FILENAME=keytool-key-password.jks \
+        KAFKA_SSL_KEYSTORE_CREDENTIALS=store-password KAFKA_SSL_KEY_CREDENTIALS=key-password \
+        KAFKA_SSL_TRUSTSTORE_FILENAME=trust.p12 KAFKA_SSL_TRUSTSTORE_CREDENTIALS=store-password \
+        KAFKA_SSL_CLIENT_AUTH=required \
+        KAFKA_LISTENER_SECURITY_PROTOCOL_MAP=BROKER:PLAINTEXT,PLAINTEXT:PLAINTEXT,SECURE:SSL";
     let produce = produce_securely(
-        "-X security.protocol=SSL -X ssl.keystore.location=/etc/kafka/secrets/keytool.p12 -X ssl.keystore.password=store-secret",
+        "-X security.protocol=SSL -X ssl.keystore.location=/etc/kafka/secrets/keytool.p12 -X \
+         ssl.keystore.password=store-secret",
     );
     let script = [&format!("{ADVERTISE},SECURE://localhost:9096"), "/etc/kafka/docker/run"];
     assert_serves("bash", &[SECURE_LISTENERS, stores], &script, &[("", RUNNING), (&produce, "it is secure")]);
@@ -156,8 +168,9 @@ fn dotnet_starts_both_with_a_comma_after_the_last_listener() {
 fn rust_starts_cp_kafka_and_then_changes_the_advertised_address() {
     // Nothing listens at the first address.
     let variables = [ZOOKEEPER, "KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:1,BROKER://localhost:9092"];
-    let alter = "(kafka-configs --alter --bootstrap-server 0.0.0.0:9092 --entity-type brokers --entity-name 1 \
-        --add-config 'advertised.listeners=[PLAINTEXT://127.0.0.1:9093,BROKER://localhost:9092]' >/dev/null) || exit";
+    let alter = "(kafka-configs --alter --bootstrap-server 0.0.0.0:9092 --entity-type brokers --entity-name \
+        1 --add-config 'advertised.listeners=[PLAINTEXT://127.0.0.1:9093,BROKER://localhost:9092]' \
+        >/dev/null) || exit";
     let steps = [("", "Creating new log file"), (alter, "Checking need to trigger auto leader balancing")];
     assert_serves("bash", &variables, &[START_ZOOKEEPER, READ_CONFIG, STEPS], &steps);
 }

@@ -99,9 +99,10 @@ fn values_of_user_reach_broker_unchanged() {
 
 #[test]
 fn all_pods_and_objects_get_placement_labels_and_annotations() {
-    let values = "{imagePullSecrets: [{name: registry}], nodeSelector: {pool: kafka}, tolerations: [{key: kafka, operator: Exists}], \
-        labels: {team: a}, annotations: {owner: b}, podAnnotations: {mesh: 'no'}, backup: {enabled: true}, \
-        monitoring: {enabled: true, labels: {release: prom}}, networkPolicy: {enabled: true}}";
+    let values = "{imagePullSecrets: [{name: registry}], nodeSelector: {pool: kafka}, tolerations: \
+        [{key: kafka, operator: Exists}], labels: {team: a}, annotations: {owner: b}, podAnnotations: \
+        {mesh: 'no'}, backup: {enabled: true}, monitoring: {enabled: true, labels: {release: prom}}, \
+        networkPolicy: {enabled: true}}";
     let Some(rendered) = with_values(values) else { return };
     let objects = rendered.unwrap();
     let mut pods = 0;
@@ -146,10 +147,12 @@ fn pod<'a>(objects: &'a [Value], set: &str) -> &'a Value {
     &named(objects, "StatefulSet", set)["spec"]["template"]["spec"]
 }
 
-const FOR_BROKERS: &str = "affinity: {nodeAffinity: {}}, priorityClassName: high, terminationGracePeriodSeconds: 300, \
-    topologySpreadConstraints: [{topologyKey: row, maxSkew: 2, whenUnsatisfiable: DoNotSchedule}], \
-    podSecurityContext: {runAsUser: 1000, fsGroup: null}, extraEnv: [{name: ZONE, value: west}, {name: TZ, value: UTC}], \
-    extraVolumes: [{name: zones, configMap: {name: zones}}], extraVolumeMounts: [{name: zones, mountPath: /etc/zones}]";
+const FOR_BROKERS: &str = "affinity: {nodeAffinity: {}}, priorityClassName: high, \
+    terminationGracePeriodSeconds: 300, topologySpreadConstraints: \
+    [{topologyKey: row, maxSkew: 2, whenUnsatisfiable: DoNotSchedule}], podSecurityContext: \
+    {runAsUser: 1000, fsGroup: null}, extraEnv: [{name: ZONE, value: west}, {name: TZ, value: UTC}], \
+    extraVolumes: [{name: zones, configMap: {name: zones}}], extraVolumeMounts: \
+    [{name: zones, mountPath: /etc/zones}]";
 
 #[test]
 fn brokers_get_their_placement_user_volumes_and_variables() {
@@ -172,7 +175,8 @@ fn brokers_get_their_placement_user_volumes_and_variables() {
 
 #[test]
 fn brokers_reach_the_store_with_their_service_account_and_through_the_network_policy() {
-    let values = "{serviceAccountName: kafka, tiered: {url: 'gs://b', instanceCredentials: true}, networkPolicy: {enabled: true}}";
+    let values = "{serviceAccountName: kafka, tiered: {url: 'gs://b', instanceCredentials: true}, \
+        networkPolicy: {enabled: true}}";
     let Some(objects) = with_values(values).map(Result::unwrap) else { return };
     assert_eq!(pod(&objects, "ketcd")["serviceAccountName"], "kafka");
     assert!(pod(&objects, "ketcd-etcd")["serviceAccountName"].is_null());
@@ -183,7 +187,8 @@ fn brokers_reach_the_store_with_their_service_account_and_through_the_network_po
 
 #[test]
 fn etcd_has_values_of_its_own() {
-    let values = "etcd: {resources: {limits: {memory: 4Gi}}, priorityClassName: high, podSecurityContext: {runAsUser: 1000}}";
+    let values = "etcd: {resources: {limits: {memory: 4Gi}}, priorityClassName: high, podSecurityContext: \
+         {runAsUser: 1000}}";
     let Some(objects) = with_values(values).map(Result::unwrap) else { return };
     let pod = pod(&objects, "ketcd-etcd");
     assert_eq!(pod["containers"][0]["resources"]["limits"]["memory"], "4Gi");
@@ -210,8 +215,8 @@ fn change_of_the_brokers_reaches_no_member_of_etcd() {
 
 #[test]
 fn each_listener_has_services_of_its_own() {
-    let values = "listeners: [{name: a, port: 9092, type: internal}, {name: b, port: 9093, type: internal}, {name: c, port: 9094, \
-        type: loadbalancer, configuration: {advertisedHostTemplate: '{ordinal}.example.com', loadBalancerSourceRanges: [192.0.2.0/24]}}]";
+    let values = "listeners: [{name: a, port: 9092, type: internal}, {name: b, port: 9093, type: internal}, \
+        {name: c, port: 9094, type: loadbalancer, configuration: {advertisedHostTemplate: '{ordinal}.example.com', loadBalancerSourceRanges: [192.0.2.0/24]}}]";
     let Some(objects) = with_values(values).map(Result::unwrap) else { return };
     let services = of_kind(&objects, "Service");
     let names: BTreeSet<_> = services.iter().map(|service| service["metadata"]["name"].as_str()).collect();
@@ -230,9 +235,11 @@ fn each_listener_has_services_of_its_own() {
 
 #[test]
 fn routes_attach_to_a_gateway_of_the_user_for_all_replicas() {
-    let values = "{replicas: 5, security: {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true}, listeners: [\
-        {name: a, port: 9092, type: internal}, {name: b, port: 9094, type: gateway, configuration: {bootstrap: {host: example.com}, \
-        advertisedHostTemplate: 'b{ordinal}.example.com', maxBrokers: 4, parentRefs: [{name: shared, namespace: edge}]}}]}";
+    let values = "{replicas: 5, security: {tlsSecret: tls, usersSecret: users}, config: \
+        {etcd.insecure: true}, listeners: [{name: a, port: 9092, type: internal}, \
+        {name: b, port: 9094, type: gateway, configuration: {bootstrap: {host: example.com}, \
+        advertisedHostTemplate: 'b{ordinal}.example.com', maxBrokers: 4, parentRefs: \
+        [{name: shared, namespace: edge}]}}]}";
     let Some(objects) = with_values(values).map(Result::unwrap) else { return };
     assert_eq!((of_kind(&objects, "Gateway").len(), of_kind(&objects, "TLSRoute").len()), (0, 6));
     assert_eq!(named(&objects, "TLSRoute", "ketcd-b-4")["spec"]["parentRefs"][0]["namespace"], "edge");
@@ -298,20 +305,15 @@ fn job_restores_an_embedded_store_from_the_bucket_while_no_broker_runs() {
 
 #[test]
 fn quoted_numbers_and_booleans_give_the_same_objects() {
-    let values = "{enabled: 'true', replicas: '4', terminationGracePeriodSeconds: '60', spreadOverZones: 'false', \
-        backup: {enabled: 'true', keep: '3'}, monitoring: {enabled: 'true'}, networkPolicy: {enabled: 'False'}, \
-        tiered: {instanceCredentials: 'false'}, security: {tlsSecret: tls, usersSecret: users}, \
-        listeners: [{name: a, port: '9092', type: nodeport, configuration: {bootstrap: {nodePort: '31000'}}}], \
-        config: {admin.tls: 'false', etcd.insecure: 'true', num.partitions: '6', log.cleaner.min.cleanable.ratio: '0.25'}}";
+    let values = "{enabled: 'true', replicas: '4', terminationGracePeriodSeconds: '60', spreadOverZones: 'false', backup: {enabled: 'true', keep: '3'}, monitoring: {enabled: 'true'}, networkPolicy: {enabled: 'False'}, tiered: {instanceCredentials: 'false'}, security: {tlsSecret: tls, usersSecret: users}, listeners: [{name: a, port: '9092', type: nodeport, configuration: {bootstrap: {nodePort: '31000'}}}], config: {admin.tls: 'false', etcd.insecure: 'true', num.partitions: '6', log.cleaner.min.cleanable.ratio: '0.25'}}";
     let Some(quoted) = with_values(values) else { return };
     assert_eq!(quoted.unwrap(), with_values(&values.replace('\'', "")).unwrap().unwrap());
 }
 
 #[test]
 fn brokers_get_the_keys_and_the_host_names_of_an_internal_listener() {
-    let values = "{security: {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true, super.users: 'User:own', \
-        listener.name.a.scram-sha-512.sasl.jaas.config: 'ScramLoginModule required username=own password=word;'}, \
-        listeners: [{name: a, port: 9092, type: internal, configuration: {advertisedHostTemplate: '{pod}.corp.example'}}]}";
+    let values = "{security: {tlsSecret: tls, usersSecret: users}, config: \
+        {etcd.insecure: true, super.users: 'User:own', listener.name.a.scram-sha-512.sasl.jaas.config: 'ScramLoginModule required username=own password=word;'}, listeners: [{name: a, port: 9092, type: internal, configuration: {advertisedHostTemplate: '{pod}.corp.example'}}]}";
     let Some(objects) = with_values(values) else { return };
     let brokers = brokers_of("the chart", &objects.unwrap());
     assert_eq!(brokers[1].between_brokers.credentials.as_ref().unwrap().user, "own");
@@ -356,8 +358,10 @@ fn notes_warn_of_values_without_effect() {
         ("config: {sasl.enabled.mechanisms: PLAIN}", "config.sasl.enabled.mechanisms"),
         ("config: {ssl.keystore.location: /tls}", "config.ssl.keystore.location"),
         (
-            "config: {listener.security.protocol.map: 'INTERNAL:SSL', ssl.keystore.location: /tls, \
-             listener.name.internal.ssl.client.auth: required, listener.name.internal.plain.sasl.jaas.config: a}",
+            "config: \
+             {listener.security.protocol.map: 'INTERNAL:SSL', ssl.keystore.location: /\
+             tls, listener.name.internal.ssl.client.auth: required, \
+             listener.name.internal.plain.sasl.jaas.config: a}",
             "plain.sasl.jaas.config",
         ),
         ("config: {ssl.client.auth: required}", "config.ssl.client.auth"),
@@ -383,10 +387,12 @@ fn notes_of_the_examples_name_a_missing_login_for_etcd_and_no_value_without_effe
 }
 
 /// Values with which every template gives an object.
-const ALL_OBJECTS: &str = "backup: {enabled: true}, monitoring: {enabled: true}, networkPolicy: {enabled: true}, \
-    tiered: {url: 's3://b'}, resourceFiles: {a.yaml: ''}, security: {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true}, \
-    listeners: [{name: a, port: 9092, type: internal}, {name: b, port: 9094, type: gateway, configuration: {bootstrap: \
-    {host: b.example.com}, advertisedHostTemplate: 'b{ordinal}.example.com', gateway: {className: traefik}}}]";
+const ALL_OBJECTS: &str = "backup: {enabled: true}, monitoring: {enabled: true}, networkPolicy: \
+    {enabled: true}, tiered: {url: 's3://b'}, resourceFiles: {a.yaml: ''}, security: \
+    {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true}, listeners: \
+    [{name: a, port: 9092, type: internal}, \
+    {name: b, port: 9094, type: gateway, configuration: {bootstrap: {host: b.example.com}, \
+    advertisedHostTemplate: 'b{ordinal}.example.com', gateway: {className: traefik}}}]";
 
 /// The objects of a release of another chart, which depends on this one.
 fn as_dependency(release: &str, values: &str) -> Option<Vec<Value>> {

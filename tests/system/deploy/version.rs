@@ -32,7 +32,8 @@ fn images_and_chart_have_the_version_of_the_program() {
         } else {
             assert!(
                 text == wanted,
-                "{file} has another version. Update it: KETCD_BLESS=1 cargo test --test system deploy::version"
+                "{file} has another version. Update it: KETCD_BLESS=1 cargo test --test system \
+                 deploy::version"
             );
         }
     }

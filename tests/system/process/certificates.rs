@@ -181,8 +181,8 @@ fn config_check_warns_of_what_keeps_brokers_from_connecting() {
         ("sha512.pem", "localhost", Some("ECDSA with SHA-512")),
     ] {
         let keys = format!(
-            "node.id=1\netcd.endpoints=embedded\nlisteners=SSL://127.0.0.1:9092\nadvertised.listeners=SSL://{host}:9092\n\
-             ssl.keystore.location={}\nssl.truststore.location={}\n",
+            "node.id=1\netcd.endpoints=embedded\nlisteners=SSL://127.0.0.1:9092\n\
+             advertised.listeners=SSL://{host}:9092\nssl.keystore.location={}\nssl.truststore.location={}\n",
             fixture(key_store),
             fixture("ca.crt")
         );

@@ -1,4 +1,5 @@
-//! Brokers whose clocks jump: a laptop that is stopped for a night or sleeps, and one wrong clock in a cluster (rule S15).
+//! Brokers whose clocks jump: a laptop that is stopped for a night or sleeps, and one wrong clock in a
+//! cluster (rule S15).
 
 use std::path::Path;
 

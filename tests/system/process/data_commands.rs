@@ -1,5 +1,5 @@
-//! Commands that change log directories: `log repair`, `adopt`, `export-kraft`. They leave the files to the user that owns the directory, and
-//! respect the locks of ketcd and of Apache Kafka.
+//! Commands that change log directories: `log repair`, `adopt`, `export-kraft`. They leave the files to the
+//! user that owns the directory, and respect the locks of ketcd and of Apache Kafka.
 
 use std::fs::{self, File};
 use std::os::unix::fs::{FileExt as _, MetadataExt as _, PermissionsExt as _, lchown};

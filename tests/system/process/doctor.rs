@@ -6,7 +6,8 @@ use std::net::TcpListener;
 use harness::program::ketcd;
 use harness::{Broker, Ports, block_on, client, directory};
 
-/// Runs the doctor at `bootstrap`. It must find a problem: the steps in `passed` succeed, and the output contains all of `expected`.
+/// Runs the doctor at `bootstrap`. It must find a problem: the steps in `passed` succeed, and the output
+/// contains all of `expected`.
 fn finds(bootstrap: &str, passed: &[&str], expected: &[&str]) {
     let (code, text) = ketcd(&["doctor", "-b", bootstrap, "--timeout", "2m"]);
     assert_eq!(code, 1, "{text}");
@@ -55,7 +56,8 @@ fn doctor_reports_failed_name_port_protocol_or_login() {
     finds(&closed.address(), &["name"], &["tcp: ", "refused", "broker setting: listeners"]);
     let tls = answers(&[&[0x15, 3, 3, 0, 2, 2, 50]]);
     finds(&tls, &["name", "tcp"], &["tls: ", "broker setting: listener.security.protocol.map"]);
-    // ApiVersions in version 0 lists Metadata from 0 to 2. The server then expects a login and gets another request.
+    // ApiVersions in version 0 lists Metadata from 0 to 2. The server then expects a login and gets another
+    // request.
     const LOGIN: &[&[u8]] = &[&[0, 0, 0, 16, 0, 0, 0, 1, 0, 35, 0, 0, 0, 1, 0, 3, 0, 0, 0, 2], &[]];
     let sasl = answers(LOGIN);
     finds(

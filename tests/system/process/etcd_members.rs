@@ -18,14 +18,16 @@ fn endpoints(first: u16) -> String {
     (first..first + 3).map(|port| format!("http://127.0.0.1:{port}")).collect::<Vec<_>>().join(",")
 }
 
-/// The arguments of `ketcd meta join` for a member, which waits for the others for `timeout`. It writes the file `NUMBER.yaml`.
+/// The arguments of `ketcd meta join` for a member, which waits for the others for `timeout`. It writes the
+/// file `NUMBER.yaml`.
 fn join(folder: &Path, first: u16, number: u16, timeout: &str) -> Vec<String> {
     let peer = |number| format!("http://127.0.0.1:{}", first + 100 + number);
     let client = format!("http://127.0.0.1:{}", first + number);
     let own = peer(number);
     let settings = format!(
-        "name: m{number}\ndata-dir: {}/{number}\nlisten-client-urls: {client}\nadvertise-client-urls: {client}\nlisten-peer-urls: {own}\n\
-         initial-advertise-peer-urls: {own}\ninitial-cluster: m0={},m1={},m2={}",
+        "name: m{number}\ndata-dir: {}/{number}\nlisten-client-urls: {client}\n\
+         advertise-client-urls: {client}\nlisten-peer-urls: {own}\ninitial-advertise-peer-urls: {own}\n\
+         initial-cluster: m0={},m1={},m2={}",
         folder.display(),
         peer(0),
         peer(1),

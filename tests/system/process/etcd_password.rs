@@ -99,7 +99,8 @@ async fn first_broker_creates_its_user_beside_root() {
     assert!(refused.to_string().contains("user name is empty"), "{refused}");
 }
 
-/// The steps of docs/disaster-recovery.md: one broker runs through the loss of etcd, and one starts before the restore.
+/// The steps of docs/disaster-recovery.md: one broker runs through the loss of etcd, and one starts before
+/// the restore.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_wait_for_the_restore_of_a_lost_etcd_and_enable_authentication_again() {
     let Some(mut etcd) = or_skip(Etcd::start(Release::Current).await) else { return };

@@ -119,7 +119,8 @@ async fn full_disk_rejects_writes_and_serves_reads_until_space_is_free() {
     assert_eq!(code, 0, "{text}");
     write_again(&mut producer).await;
 
-    // The disk is full again. Retention frees space; it needs a new segment before it can delete the active one.
+    // The disk is full again. Retention frees space; it needs a new segment before it can delete the active
+    // one.
     assert_eq!(fill(&mut producer).await, ErrorCode::KafkaStorageError);
     set_retention(&bootstrap, "1").await;
     write_again(&mut producer).await;

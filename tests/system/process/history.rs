@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use harness::client::{self, NumberedRecord, Producer};
 use harness::eventually;
 
-/// Reads partition 0 when it has at least `count` records: the high watermark of a new leader rises only when its followers fetch.
+/// Reads partition 0 when it has at least `count` records: the high watermark of a new leader rises only when
+/// its followers fetch.
 pub async fn read_at_least(count: usize, leader: &str, topic: &str) -> Vec<NumberedRecord> {
     eventually(&format!("{count} records are readable"), async || {
         let found = client::read_all(leader, topic, 0, 0).await;
@@ -14,8 +15,8 @@ pub async fn read_at_least(count: usize, leader: &str, topic: &str) -> Vec<Numbe
     .await
 }
 
-/// Every acknowledged record was read at its offset, exactly once and in order, and no other record was read. `producers` wrote to one
-/// partition and have no batch in flight; `found` is the partition from its start.
+/// Every acknowledged record was read at its offset, exactly once and in order, and no other record was read.
+/// `producers` wrote to one partition and have no batch in flight; `found` is the partition from its start.
 pub fn check(producers: &[&Producer], found: &[NumberedRecord]) {
     let mut end = None;
     let mut next: BTreeMap<i64, i32> = BTreeMap::new();

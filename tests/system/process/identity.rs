@@ -13,7 +13,8 @@ fn node_id(node: &Broker) -> serde_json::Value {
     serde_json::from_str::<serde_json::Value>(&text).unwrap()["node_id"].clone()
 }
 
-/// Copies the directory of a running broker. It may rename a temporary file at any moment, so those are left out.
+/// Copies the directory of a running broker. It may rename a temporary file at any moment, so those are left
+/// out.
 fn copy(from: &Path, to: &Path) {
     std::fs::create_dir(to).unwrap();
     for entry in std::fs::read_dir(from).unwrap() {

@@ -8,7 +8,8 @@ use harness::program::ketcd;
 use harness::{Broker, Ports, directory, skip};
 use rustix::thread::UnshareFlags;
 
-/// Moves this thread and the processes that it starts to a network without IPv4, with a loopback and the addresses of two pods.
+/// Moves this thread and the processes that it starts to a network without IPv4, with a loopback and the
+/// addresses of two pods.
 fn without_ipv4(pods: [&str; 2]) -> Result<(), String> {
     // SAFETY: changes only the network namespace; files and memory stay shared.
     unsafe { rustix::thread::unshare_unsafe(UnshareFlags::NEWNET) }.map_err(|error| error.to_string())?;

@@ -1,4 +1,5 @@
-//! A broker with two log directories: a partition moves between them while the broker is killed, and one of them is missing at a start.
+//! A broker with two log directories: a partition moves between them while the broker is killed, and one of
+//! them is missing at a start.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;

@@ -89,7 +89,10 @@ async fn broker_serves_and_stops_while_nobody_reads_its_log() {
     let folder = directory();
     let pipe = folder.path().join("stderr");
     // The broker inherits both ends of a pipe that is full already.
-    let script = r#"mkfifo "$0" && exec 2<>"$0" >&2 && { dd if=/dev/zero of="$0" oflag=nonblock 2>/dev/null; exec "$@"; }"#;
+    let script = concat!(
+        r#"mkfifo "$0" && exec 2<>"$0" >&2 && { dd if=/dev/zero of="$0" oflag=nonblock 2>/dev/null; "#,
+        r#"exec "$@"; }"#,
+    );
     let mut broker = Broker::dev(&folder.path().join("data"), &["--log-level", "debug"]).under(&[
         "sh",
         "-c",

@@ -1,4 +1,5 @@
-//! etcd is lost permanently: the metadata that the brokers kept in their directories goes into a new one (`ketcd meta restore`).
+//! etcd is lost permanently: the metadata that the brokers kept in their directories goes into a new one
+//! (`ketcd meta restore`).
 
 use std::path::PathBuf;
 
@@ -123,7 +124,8 @@ async fn backups_are_written_checked_and_limited_in_number() {
     assert!(code == 1 && text.contains("not a whole backup"), "{text}");
 }
 
-/// As a cluster on several machines moves: each directory is taken over alone, and the metadata is made from their descriptions.
+/// As a cluster on several machines moves: each directory is taken over alone, and the metadata is made from
+/// their descriptions.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn brokers_are_taken_over_one_by_one() {
     let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };

@@ -21,7 +21,8 @@ fn change(node: &Broker, command: &[&str], topics: &[String]) {
 #[tokio::test]
 async fn many_topics_get_few_log_lines_and_metrics_only_if_used() {
     let _permit = Weight::Heavy.take();
-    // Unoptimised, the embedded etcd would answer the changes of one request later than a broker waits for them.
+    // Unoptimised, the embedded etcd would answer the changes of one request later than a broker waits for
+    // them.
     let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
     let data = directory();
     let node =

@@ -1,4 +1,5 @@
-//! Tests of the `ketcd` binary as a process: etcd outages, SIGKILL under load, full disks, system calls, failed starts and stops.
+//! Tests of the `ketcd` binary as a process: etcd outages, SIGKILL under load, full disks, system calls,
+//! failed starts and stops.
 
 mod admin_port;
 mod certificates;

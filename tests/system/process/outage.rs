@@ -1,5 +1,5 @@
-//! etcd is killed or frozen while a broker runs: produce and fetch continue, metadata changes are refused with a reason, and everything
-//! resumes afterwards.
+//! etcd is killed or frozen while a broker runs: produce and fetch continue, metadata changes are refused
+//! with a reason, and everything resumes afterwards.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -14,7 +14,8 @@ use ketcd::protocol::error::ErrorCode;
 
 use crate::process::{history, or_skip};
 
-/// The lease ends during the outage. With a shorter one, a broker would wait less than its usual time for a renewal.
+/// The lease ends during the outage. With a shorter one, a broker would wait less than its usual time for a
+/// renewal.
 const TTL: Duration = Duration::from_secs(5);
 /// How long etcd stays away after the broker has noticed it.
 const OUTAGE: Duration = Duration::from_secs(8);
@@ -217,7 +218,8 @@ async fn resumed(node: &Broker, etcd: &Etcd) {
     created_now(&bootstrap, "after").await;
     until_accepted(async || set_retention(&bootstrap, "2000000").await).await;
     Producer::new(&bootstrap, "after", 0, 100).await.send(1).await;
-    // A thawed etcd may process old queued requests and revoke the new lease once more, so wait until the registration is stable.
+    // A thawed etcd may process old queued requests and revoke the new lease once more, so wait until the
+    // registration is stable.
     let mut client = etcd.client().await;
     eventually("the broker is registered and the controller", async || {
         let live = client.get("/ketcd/out/brokers/live/3", None).await.unwrap();

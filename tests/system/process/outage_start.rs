@@ -5,7 +5,8 @@ use harness::{Broker, Etcd, Ports, directory};
 
 use crate::process::or_skip;
 
-/// A second broker with the same id waits as long as the lease of the first has left, and the first must renew it meanwhile.
+/// A second broker with the same id waits as long as the lease of the first has left, and the first must
+/// renew it meanwhile.
 pub const AWAITED_LEASE: &str = "etcd.session.ttl=15s";
 
 #[test]

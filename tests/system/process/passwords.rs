@@ -28,8 +28,8 @@ fn write_password(folder: &Path, id: i32, password: &str) {
 
 fn accepts(broker: &Broker, password: &str) -> bool {
     let command = format!(
-        "topic list -b {} -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 -X sasl.username=admin \
-         -X sasl.password={password}",
+        "topic list -b {} -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=SCRAM-SHA-512 -X \
+         sasl.username=admin -X sasl.password={password}",
         broker.sasl_address()
     );
     program::run(&command.split(' ').collect::<Vec<_>>()).code == 0

@@ -1,4 +1,5 @@
-//! Brokers as pods of a StatefulSet: volumes bound to pods, changing addresses, starts that wait for etcd, cold starts.
+//! Brokers as pods of a StatefulSet: volumes bound to pods, changing addresses, starts that wait for etcd,
+//! cold starts.
 
 use std::net::TcpListener;
 use std::os::unix::fs::symlink;
@@ -177,8 +178,9 @@ async fn restarted_broker_is_ready_once_its_replicas_are_in_sync() {
     }
 }
 
-/// OrderedReady starts a pod when the previous one is ready; Parallel starts all at once. If readiness depended on other brokers, the
-/// first pod would never be ready; if pods had no DNS names before they are ready, the second one would not be either.
+/// OrderedReady starts a pod when the previous one is ready; Parallel starts all at once. If readiness
+/// depended on other brokers, the first pod would never be ready; if pods had no DNS names before they are
+/// ready, the second one would not be either.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn stopped_cluster_restarts_one_by_one_and_all_at_once() {
     let Some(mut etcd) = or_skip(Etcd::start(Release::Current).await) else { return };

@@ -1,4 +1,5 @@
-//! Power failures: data that had not reached the disk is lost. The disk is a separate file system that the test shuts down.
+//! Power failures: data that had not reached the disk is lost. The disk is a separate file system that the
+//! test shuts down.
 
 use harness::client::{self, NumberedRecord, Producer};
 use harness::disk::Disk;
@@ -9,8 +10,9 @@ use crate::process::or_skip;
 const BATCHES: i32 = 200;
 const RECORDS: i32 = 5;
 
-/// Writes to a topic with `configs`, cuts the power, and starts the broker again. Returns the remaining records, and those after more
-/// writes and a second power failure. `None` if this machine cannot mount file systems.
+/// Writes to a topic with `configs`, cuts the power, and starts the broker again. Returns the remaining
+/// records, and those after more writes and a second power failure. `None` if this machine cannot mount file
+/// systems.
 async fn after_power_failures(configs: &[(&str, &str)]) -> Option<[Vec<NumberedRecord>; 2]> {
     let folder = directory();
     let disk = or_skip(Disk::mount(&folder.path().join("disk"), "256M"))?;
@@ -29,7 +31,8 @@ async fn after_power_failures(configs: &[(&str, &str)]) -> Option<[Vec<NumberedR
         node.kill();
         disk.replace();
         node.start();
-        // If the high watermark had reached the disk, the log goes on from there, and only a new record leads a reader over the gap.
+        // If the high watermark had reached the disk, the log goes on from there, and only a new record leads
+        // a reader over the gap.
         let mut marker = Producer::new(&bootstrap, "t", 0, 500).await;
         marker.send(1).await;
         markers.push(marker.id);

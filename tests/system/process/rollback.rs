@@ -1,4 +1,5 @@
-//! etcd is restored from a backup (rule E13): brokers that have seen later changes wait for an operator, and no acknowledged record is lost.
+//! etcd is restored from a backup (rule E13): brokers that have seen later changes wait for an operator, and
+//! no acknowledged record is lost.
 
 use etcd_client::Client;
 use harness::client::{self, Producer};
@@ -71,8 +72,8 @@ async fn replica_with_newer_epochs_than_etcd_waits_for_operator() {
     assert!(stored["leader_epoch"].as_i64().unwrap() > 1_000, "no epoch is used twice: {stored}");
 }
 
-/// Three brokers with a partition on each. etcd goes back to a state in which all are in sync; since then, 3 has left, and the others have
-/// acknowledged 100 records. etcd's revision is higher than before.
+/// Three brokers with a partition on each. etcd goes back to a state in which all are in sync; since then, 3
+/// has left, and the others have acknowledged 100 records. etcd's revision is higher than before.
 struct Restored {
     etcd: Etcd,
     place: tempfile::TempDir,
@@ -114,7 +115,8 @@ impl Restored {
         Ok(Self { etcd, place, brokers })
     }
 
-    /// The broker that was out of sync starts first, and leads nothing. Then the others do not register, and name the command that helps.
+    /// The broker that was out of sync starts first, and leads nothing. Then the others do not register, and
+    /// name the command that helps.
     async fn waits_for_operator(&mut self) {
         self.brokers[2].start();
         for broker in &mut self.brokers[..2] {
@@ -177,7 +179,8 @@ async fn accepted_backup_of_etcd_loses_no_acknowledged_records() {
     restored.has_all_records().await;
 }
 
-/// A backup from before the topic `t` replaces the data of etcd. Since then other clients have written `writes` keys.
+/// A backup from before the topic `t` replaces the data of etcd. Since then other clients have written
+/// `writes` keys.
 async fn etcd_is_restored_under_a_running_broker(writes: usize) {
     let Some(mut etcd) = or_skip(Etcd::start(Release::Debian).await) else { return };
     let place = directory();
@@ -264,8 +267,8 @@ async fn log_of_replica_that_a_restored_etcd_lacks_is_kept() {
     assert_eq!(strays.count(), 1);
 }
 
-/// The partitions were moved to this broker, which only their records say. Partition 1 was moved away again, and the record of partition 0
-/// became unreadable.
+/// The partitions were moved to this broker, which only their records say. Partition 1 was moved away again,
+/// and the record of partition 0 became unreadable.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn log_of_replica_with_an_unreadable_record_is_kept() {
     let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };

@@ -3,7 +3,8 @@
 use harness::program::ketcd;
 use harness::{Broker, directory, eventually_blocking};
 
-/// Also: what a client may not do, and changes of users and access rules, have a line each that names the client.
+/// Also: what a client may not do, and changes of users and access rules, have a line each that names the
+/// client.
 #[test]
 fn log_has_lines_about_security_decisions_without_secrets() {
     let folder = directory();

@@ -1,4 +1,5 @@
-//! SIGTERM: pending responses are sent, files are closed in order, the registration is deleted at once, and the next start is fast.
+//! SIGTERM: pending responses are sent, files are closed in order, the registration is deleted at once, and
+//! the next start is fast.
 
 use std::time::Duration;
 
@@ -83,7 +84,8 @@ async fn clean_stop_deletes_registration_at_once() {
     assert!(gone.kvs().is_empty(), "the registration is deleted before the lease expires");
     assert!(client.leases().await.unwrap().leases().is_empty(), "the lease is revoked");
 
-    // A killed broker leaves its registration. The next start on the same disk replaces it without waiting (rule B7).
+    // A killed broker leaves its registration. The next start on the same disk replaces it without waiting
+    // (rule B7).
     node.start();
     node.kill();
     // This wait is shorter than the lease.

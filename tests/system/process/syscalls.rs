@@ -1,4 +1,5 @@
-//! Data threads never wait for a disk: strace records their system calls, the kernel counts their page faults.
+//! Data threads never wait for a disk: strace records their system calls, the kernel counts their page
+//! faults.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
@@ -10,9 +11,9 @@ use harness::{Broker, directory, skip};
 
 /// System calls that may wait for a disk. Appends (`pwritev`) are not included: they write to memory.
 /// There are no reads, because sent data is memory-mapped.
-const BLOCKING_CALLS: &str = "open,openat,openat2,creat,fallocate,fsync,fdatasync,msync,sync_file_range,syncfs,ftruncate,truncate,rename,\
-renameat,renameat2,unlink,unlinkat,mkdir,mkdirat,rmdir,pread64,preadv,preadv2,getdents64,statfs,fstatfs,\
-flock,copy_file_range,sendfile,stat,newfstatat,statx";
+const BLOCKING_CALLS: &str = "open,openat,openat2,creat,fallocate,fsync,fdatasync,msync,sync_file_range,\
+    syncfs,ftruncate,truncate,rename,renameat,renameat2,unlink,unlinkat,mkdir,mkdirat,rmdir,pread64,preadv,\
+    preadv2,getdents64,statfs,fstatfs,flock,copy_file_range,sendfile,stat,newfstatat,statx";
 /// Names of the data threads (`server/runtimes.rs`).
 const DATA_THREADS: &str = "ketcd-data";
 
@@ -133,8 +134,8 @@ async fn fetch_of_uncached_pages_causes_no_faults_on_data_threads() {
     assert!(node.metric("ketcd_sys_blocked_calls_total") == 0.0);
 }
 
-/// Writes the sealed segments to the disk and asks the kernel to drop their pages. Returns their number. The active segment stays cached,
-/// because the broker relies on recent writes being in memory.
+/// Writes the sealed segments to the disk and asks the kernel to drop their pages. Returns their number. The
+/// active segment stays cached, because the broker relies on recent writes being in memory.
 fn drop_from_memory(partition: &Path) -> usize {
     let files = std::fs::read_dir(partition).unwrap().flatten().map(|file| file.path());
     let mut segments: Vec<_> =

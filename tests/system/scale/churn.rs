@@ -29,7 +29,8 @@ const SETTINGS: [&str; 14] = [
     "auto.create.topics.enable=false",
 ];
 
-/// Each name is used once. The clients vanish without ending their session, their transaction or their membership.
+/// Each name is used once. The clients vanish without ending their session, their transaction or their
+/// membership.
 async fn come_and_go(broker: &Broker, name: &str) {
     let address = broker.bootstrap();
     client::create_on(std::slice::from_ref(&address), new_topic(name, 3, 1, &[])).await;

@@ -1,5 +1,6 @@
-//! Memory, restarts and hand-overs do not grow with the data of a broker, nor the cost of a request with the number of clients.
-//! Each test counts a cost at two sizes, and fails if a count exceeds its budget. Times are only printed. `tests/README.md` has the method.
+//! Memory, restarts and hand-overs do not grow with the data of a broker, nor the cost of a request with the
+//! number of clients. Each test counts a cost at two sizes, and fails if a count exceeds its budget. Times
+//! are only printed. `tests/README.md` has the method.
 
 mod churn;
 mod clients;

@@ -66,7 +66,8 @@ impl Node {
         UniformTopic::open(&address, name, partitions as i32, record_bytes).await
     }
 
-    /// Creates a topic of tiny batches, whose segments roll when the length of their time index reaches `entries`.
+    /// Creates a topic of tiny batches, whose segments roll when the length of their time index reaches
+    /// `entries`.
     pub async fn create_rolling(&self, name: &str, partitions: usize, entries: usize) -> UniformTopic {
         let index_bytes = (entries * TIME_ENTRY_BYTES).to_string();
         self.create(name, partitions, 1, &[INDEX_EACH_BATCH, ("segment.index.bytes", &index_bytes)]).await
@@ -143,7 +144,8 @@ impl Node {
         Sent { socket }
     }
 
-    /// Waits until the request is answered, or waits for one of these calls, which the test holds. Returns whether it is answered.
+    /// Waits until the request is answered, or waits for one of these calls, which the test holds. Returns
+    /// whether it is answered.
     pub fn answers_before(&self, sent: &Sent, prefix: &str) -> bool {
         eventually_blocking(&format!("a response, or the call {prefix:?}"), || {
             sent.is_answered() || !self.volume.calls(prefix).is_empty()

@@ -64,7 +64,8 @@ fn first_lookup_by_time_reads_at_most_a_page_of_each_skipped_segment() {
     });
 }
 
-/// A new replica fetches its cold partitions together with the live ones, whose writes wait for each response.
+/// A new replica fetches its cold partitions together with the live ones, whose writes wait for each
+/// response.
 #[test]
 fn fetch_of_many_cold_partitions_does_not_wait_for_each() {
     /// This is longer than the 50 ms for which a response waits for cold partitions.

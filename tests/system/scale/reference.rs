@@ -1,4 +1,5 @@
-//! The broker to which counts are extrapolated: 4 TiB in 4,000 replicas with default segments, on the slow volume.
+//! The broker to which counts are extrapolated: 4 TiB in 4,000 replicas with default segments, on the slow
+//! volume.
 
 use harness::measure::short;
 use harness::slow_volume::{BYTES_PER_SECOND, SYNC_TIME};

@@ -14,7 +14,8 @@ fn replication_is_spread_over_threads() {
         client::create_on(&joined(&brokers).await, new_topic("even", 48, 3, &[])).await;
 
         let load = format!(
-            "perf produce --topic even --acks all --connections 48 --batch-bytes 65536 --warmup 0s --records {}",
+            "perf produce --topic even --acks all --connections 48 --batch-bytes 65536 --warmup 0s \
+             --records {}",
             run.size * 1000
         );
         let before = brokers[0].cpu_times_of_threads();

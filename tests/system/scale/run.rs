@@ -17,7 +17,8 @@ pub struct Run {
     exceeded: Vec<String>,
 }
 
-/// Runs `test` at `size` times `KETCD_SCALE`, and at ten times that. It fails only afterwards, so that all counts are printed.
+/// Runs `test` at `size` times `KETCD_SCALE`, and at ten times that. It fails only afterwards, so that all
+/// counts are printed.
 pub fn at_two_sizes(size: usize, unit: &str, test: impl AsyncFn(&mut Run)) {
     if !page_cache::can_evict() {
         return skip("the temporary folder is in memory: set TMPDIR to one on a disk");
@@ -83,7 +84,8 @@ impl Run {
         self.count(&format!("{what}, KiB"), bytes.div_ceil(KIB), budget / KIB);
     }
 
-    /// Prints what follows for the broker of [`super::reference`]. At the smaller size, a count that grows may still look constant.
+    /// Prints what follows for the broker of [`super::reference`]. At the smaller size, a count that grows
+    /// may still look constant.
     pub fn print_reference(&self, consequence: &str) {
         if self.is_larger {
             println!("    the reference broker: {consequence}");
@@ -119,7 +121,8 @@ pub fn print_time(what: &str, time: Duration) {
     println!("    {what:<66} {:>8.2} s", time.as_secs_f64());
 }
 
-/// What a count that was made at `size` would be at `reference_size`. One within its budget is taken as constant, another as proportional.
+/// What a count that was made at `size` would be at `reference_size`. One within its budget is taken as
+/// constant, another as proportional.
 pub const fn extrapolate(count: usize, budget: usize, size: usize, reference_size: usize) -> usize {
     if count <= budget { count } else { count * (reference_size / size) }
 }

@@ -97,7 +97,8 @@ fn busy_partitions_with_flush_ack_starve_no_others() {
         let mut hold = node.volume.hold(LOG_SYNC);
         let first = node.send(&topic.next_produce());
 
-        // Each partition gets another batch during each round of syncs. The limit ends the loop if a partition is never synced.
+        // Each partition gets another batch during each round of syncs. The limit ends the loop if a
+        // partition is never synced.
         let mut later = Vec::new();
         while !node.answers_before(&first, LOG_SYNC) && later.len() < 2 * budget {
             later.push(node.send(&topic.next_produce()));

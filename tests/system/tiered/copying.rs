@@ -26,7 +26,8 @@ fn abort_spans_remote_segments_and_disk() {
         assert_eq!(peer.call_at(&abort, 5).await.unwrap().error_code, 0);
         tiered.until_segments(1, &[6]);
         tiered.restart(1).await;
-        // The first record is in the first remote segment, the marker is on the disk, and two remote segments have neither.
+        // The first record is in the first remote segment, the marker is on the disk, and two remote segments
+        // have neither.
         for offset in 0..7 {
             let fetched =
                 partition.until_fetched(&partition.fetch_request(offset).with_isolation_level(1)).await;

@@ -7,8 +7,8 @@ use harness::eventually_blocking;
 use super::fixture::{KEEP_LOCAL, Tiered, is_for_partition, pause_for_rounds, run};
 use super::partition::{END, LAST_COPIED, START, bytes_of};
 
-/// Starts the broker, and kills it when the store has applied so many `calls` for its partition. Returns false if the bucket has only the
-/// wanted `remote_segments` with fewer calls.
+/// Starts the broker, and kills it when the store has applied so many `calls` for its partition. Returns
+/// false if the bucket has only the wanted `remote_segments` with fewer calls.
 async fn start_and_kill_after(tiered: &mut Tiered, calls: usize, remote_segments: &[i64]) -> bool {
     let mut seen = 0;
     tiered.bucket.treat(Action::HoldResponse, move |call| {
@@ -29,7 +29,8 @@ fn kill_after_every_store_call() {
     run(1, &[], async |tiered| {
         let partition = tiered.create_evicted(&[1]).await;
         partition.configure(&[("retention.bytes", &bytes_of(7))]).await;
-        // Each start claims the manifest, uploads a remote segment, commits, and deletes the oldest remote segment.
+        // Each start claims the manifest, uploads a remote segment, commits, and deletes the oldest remote
+        // segment.
         for (calls, start) in (1..).zip((2..).step_by(2)) {
             let remote_segments = [start, start + 2, start + 4];
             tiered.bucket.hang();

@@ -25,7 +25,8 @@ pub struct Tiered {
     pub bucket: Bucket,
 }
 
-/// Runs a test on brokers with the ids from 1 on, and with more settings. It is skipped if etcd or MinIO is missing.
+/// Runs a test on brokers with the ids from 1 on, and with more settings. It is skipped if etcd or MinIO is
+/// missing.
 pub fn run(brokers: i32, settings: &[&str], test: impl AsyncFnOnce(&mut Tiered)) {
     block_on(async {
         let mut tiered = match Tiered::start(brokers, settings).await {
@@ -39,7 +40,8 @@ pub fn run(brokers: i32, settings: &[&str], test: impl AsyncFnOnce(&mut Tiered))
     });
 }
 
-/// The settings of a tiered topic with tiny segments that keeps its records for ever, unless `more` says otherwise.
+/// The settings of a tiered topic with tiny segments that keeps its records for ever, unless `more` says
+/// otherwise.
 pub fn topic_settings<'a>(more: &[(&'a str, &'a str)]) -> Vec<(&'a str, &'a str)> {
     let mut settings = BTreeMap::from([
         ("remote.storage.enable", "true"),
@@ -260,7 +262,8 @@ impl Tiered {
         self.objects().into_iter().find(is_it).expect("the remote segment is in the bucket")
     }
 
-    /// Whether the bucket has the remote segments with these first offsets, and nothing else of a partition but manifests and claims.
+    /// Whether the bucket has the remote segments with these first offsets, and nothing else of a partition
+    /// but manifests and claims.
     pub fn has_only(&self, remote_segments: &[i64]) -> Result<(), String> {
         let mut objects = self.objects();
         objects.retain(|name| !name.contains("/manifests/"));

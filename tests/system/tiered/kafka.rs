@@ -24,7 +24,8 @@ async fn until_offsets(partition: &Partition, wanted: [i64; 6]) {
     .await;
 }
 
-/// `newest_after_eviction` is the answer to ListOffsets -3 when the record with the largest timestamp, at offset 2, has left the disk.
+/// `newest_after_eviction` is the answer to ListOffsets -3 when the record with the largest timestamp, at
+/// offset 2, has left the disk.
 async fn assert_offsets(address: &str, newest_after_eviction: i64) {
     let partition = create(address, "offsets").await;
     let first_ms = now_ms();

@@ -1,7 +1,8 @@
-//! Tiered storage: broker processes with a real etcd and a real S3 server, whose calls pass a proxy with faults.
+//! Tiered storage: broker processes with a real etcd and a real S3 server, whose calls pass a proxy with
+//! faults.
 //!
-//! Read `fixture.rs` and `partition.rs` first. A segment has two records, and only the active one stays on disk: after seven records,
-//! the remote segments begin at 0, 2 and 4, and the local start is 6.
+//! Read `fixture.rs` and `partition.rs` first. A segment has two records, and only the active one stays on
+//! disk: after seven records, the remote segments begin at 0, 2 and 4, and the local start is 6.
 
 mod fixture;
 mod partition;

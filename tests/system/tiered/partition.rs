@@ -1,4 +1,5 @@
-//! A client of one partition, at ketcd or at Apache Kafka. The value of a record tells the offset at which it was acknowledged.
+//! A client of one partition, at ketcd or at Apache Kafka. The value of a record tells the offset at which it
+//! was acknowledged.
 
 use std::ops::Range;
 
@@ -139,7 +140,8 @@ impl Partition {
         }
     }
 
-    /// Fetches until the answer is KAFKA_STORAGE_ERROR. No answer may have records, or make a consumer skip them.
+    /// Fetches until the answer is KAFKA_STORAGE_ERROR. No answer may have records, or make a consumer skip
+    /// them.
     pub async fn until_unreadable(&self, offset: i64) {
         let wait = Wait::until(&format!("a fetch at {offset} fails"));
         loop {

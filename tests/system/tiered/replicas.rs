@@ -1,4 +1,5 @@
-//! A new follower needs only the local records (rule R5). A leader that may have lost records continues those of the bucket (rule R6).
+//! A new follower needs only the local records (rule R5). A leader that may have lost records continues those
+//! of the bucket (rule R6).
 
 use bytes::Bytes;
 use harness::client::{self, Producer, code, now_ms};
@@ -30,7 +31,8 @@ fn new_replica_gets_in_sync_while_the_store_hangs() {
     });
 }
 
-/// [`Tiered::create_evicted`] on broker 1. Also returns the first batch, which is the only one of an idempotent producer.
+/// [`Tiered::create_evicted`] on broker 1. Also returns the first batch, which is the only one of an
+/// idempotent producer.
 async fn create_with_idempotent_batch(tiered: &Tiered) -> (Partition, Bytes) {
     let partition = tiered.create(&[1], &[]).await;
     let producer = Producer::new(&partition.brokers[0], "t", 0, 0).await;
@@ -63,7 +65,8 @@ async fn elect_uncleanly(tiered: &mut Tiered, id: i32) {
     tiered.command("cluster elect t --unclean --yes").ok();
 }
 
-/// Asserts that broker 1 takes no record while the store is away, also after a restart. Then the store comes back.
+/// Asserts that broker 1 takes no record while the store is away, also after a restart. Then the store comes
+/// back.
 async fn assert_waits_for_the_store(tiered: &mut Tiered) {
     for restarts in [false, true] {
         if restarts {
@@ -201,7 +204,8 @@ fn transaction_whose_marker_an_unclean_election_has_lost_does_not_stay_open_on_t
     });
 }
 
-/// Broker 2 has an uncommitted transaction from offset 1 to `end`. It comes back when broker 1 has evicted other records up to 6.
+/// Broker 2 has an uncommitted transaction from offset 1 to `end`. It comes back when broker 1 has evicted
+/// other records up to 6.
 fn old_leader_forgets_its_uncommitted_transaction(end: usize) {
     // No coordinator knows the transaction, so none ends it with a marker.
     run(2, &["transaction.partition.verification.enable=false"], async |tiered| {

@@ -1,4 +1,5 @@
-//! The disk of a single replica returns after the broker has led without its log, in the same leader epoch (rule R6).
+//! The disk of a single replica returns after the broker has led without its log, in the same leader epoch
+//! (rule R6).
 
 use std::path::{Path, PathBuf};
 use std::process::Command;
@@ -9,7 +10,8 @@ use harness::{Broker, client};
 use super::fixture::{Tiered, run};
 use super::partition::{FIRST_UNCOPIED, Partition};
 
-/// Stops the broker, and returns a copy of its disk. Of the records, that has only offset 6, which the bucket lacks.
+/// Stops the broker, and returns a copy of its disk. Of the records, that has only offset 6, which the bucket
+/// lacks.
 async fn save_disk(tiered: &mut Tiered) -> (Partition, PathBuf) {
     let partition = tiered.create_evicted(&[1]).await;
     tiered.cluster.stop(1);

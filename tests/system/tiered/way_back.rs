@@ -1,4 +1,5 @@
-//! The feature level that keeps earlier versions out, and the way back to them. `tests/manual/upgrades/tiered.rs` runs those versions.
+//! The feature level that keeps earlier versions out, and the way back to them.
+//! `tests/manual/upgrades/tiered.rs` runs those versions.
 
 use harness::cluster::PREFIX;
 use harness::eventually_blocking;

@@ -9,7 +9,8 @@ use rustix::io::Errno;
 
 use crate::sys::blocking::may_block;
 
-/// The exclusive lock of a directory, until it is dropped. The kernel releases it when the process ends, for any reason.
+/// The exclusive lock of a directory, until it is dropped. The kernel releases it when the process ends, for
+/// any reason.
 #[derive(Debug)]
 pub struct DirectoryLock {
     file: Option<File>,
@@ -24,7 +25,8 @@ impl DirectoryLock {
         Self::of(file, FlockOperation::NonBlockingLockExclusive)
     }
 
-    /// Locks a directory that must stay as it is. A copied one may have no `.lock`, and nothing is locked then.
+    /// Locks a directory that must stay as it is. A copied one may have no `.lock`, and nothing is locked
+    /// then.
     pub fn take_to_read(directory: &Path) -> io::Result<Option<Self>> {
         may_block("flock");
         let path = directory.join(".lock");
@@ -61,7 +63,8 @@ pub fn ignores_case(directory: &Path) -> bool {
 
 impl Drop for DirectoryLock {
     fn drop(&mut self) {
-        // Closing the file is not enough: a child process that is being started may have a copy of the descriptor.
+        // Closing the file is not enough: a child process that is being started may have a copy of the
+        // descriptor.
         if let Some(file) = &self.file
             && let Err(error) = flock(file, FlockOperation::Unlock)
         {

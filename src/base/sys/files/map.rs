@@ -10,9 +10,9 @@ use memmap2::{Advice, MmapOptions};
 
 use super::pages;
 
-/// The first bytes of a file, mapped for reading. The map may be longer than the file: only written bytes may be read, and the file
-/// is never truncated below a byte that a slice may refer to (rule S3). Cheap to clone; the file is unmapped when the last clone and
-/// the last slice are dropped.
+/// The first bytes of a file, mapped for reading. The map may be longer than the file: only written bytes may
+/// be read, and the file is never truncated below a byte that a slice may refer to (rule S3). Cheap to clone;
+/// the file is unmapped when the last clone and the last slice are dropped.
 #[derive(Debug, Clone)]
 pub struct Map {
     bytes: Bytes,
@@ -23,12 +23,13 @@ impl Map {
         if length == 0 {
             return Ok(Self { bytes: Bytes::new() });
         }
-        // SAFETY: the file belongs to a directory that this process has locked; we never cut it below bytes that were handed out
-        // (rule S3), and bytes below the log's end are never rewritten while a reader may hold them.
-        // A disk error while touching a page ends the process (rule S2).
+        // SAFETY: the file belongs to a directory that this process has locked; we never cut it below bytes
+        // that were handed out (rule S3), and bytes below the log's end are never rewritten while a reader
+        // may hold them. A disk error while touching a page ends the process (rule S2).
         let map = unsafe { MmapOptions::new().len(length).map(file)? };
-        // Otherwise Linux counts each page that was read twice as active, and a container's working set, which decides about evictions,
-        // grows by everything that consumers read. A failure has no other effect.
+        // Otherwise Linux counts each page that was read twice as active, and a container's working set,
+        // which decides about evictions, grows by everything that consumers read. A failure has no other
+        // effect.
         let _ = map.advise(Advice::Sequential);
         Ok(Self { bytes: Bytes::from_owner(map) })
     }
@@ -43,7 +44,8 @@ impl Map {
         self.bytes.is_empty()
     }
 
-    /// The map of the first `length` bytes only: the file may have been truncated to them since it was mapped.
+    /// The map of the first `length` bytes only: the file may have been truncated to them since it was
+    /// mapped.
     pub fn first(&self, length: usize) -> Self {
         Self { bytes: self.bytes.slice(..length.min(self.bytes.len())) }
     }
@@ -53,7 +55,8 @@ impl Map {
         (range.start <= range.end && range.end <= self.bytes.len()).then(|| self.bytes.slice(range))
     }
 
-    /// The bytes of `range`, borrowed; `None` if the map is shorter. Touching an absent page waits for the disk.
+    /// The bytes of `range`, borrowed; `None` if the map is shorter. Touching an absent page waits for the
+    /// disk.
     pub fn get(&self, range: Range<usize>) -> Option<&[u8]> {
         self.bytes.get(range)
     }
@@ -84,12 +87,14 @@ impl Map {
         pages::deactivate(self.part(range));
     }
 
-    /// Unmaps all pages. They stay in the page cache but no longer count as memory of this process; the next access maps them again.
+    /// Unmaps all pages. They stay in the page cache but no longer count as memory of this process; the next
+    /// access maps them again.
     pub fn unmap_pages(&self) {
         if self.bytes.is_empty() {
             return;
         }
-        // SAFETY: the region is a shared, read-only map of a file: its contents do not change. A failure has no effect.
+        // SAFETY: the region is a shared, read-only map of a file: its contents do not change. A failure has
+        // no effect.
         unsafe {
             libc::madvise(self.bytes.as_ptr().cast_mut().cast(), self.bytes.len(), libc::MADV_DONTNEED);
         }

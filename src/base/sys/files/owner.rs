@@ -1,4 +1,5 @@
-//! If root runs a command in the directory of another user, that user must own the new files: their broker could not change files of root.
+//! If root runs a command in the directory of another user, that user must own the new files: their broker
+//! could not change files of root.
 #![allow(unsafe_code)]
 
 use std::fs;
@@ -13,7 +14,8 @@ pub fn owner_of(path: &Path) -> io::Result<u32> {
     Ok(fs::metadata(path)?.uid())
 }
 
-/// The id of the user that owns what this process creates in `directory`, after [`create_for_owner_of`] and [`continue_as_owner_of`].
+/// The id of the user that owns what this process creates in `directory`, after [`create_for_owner_of`] and
+/// [`continue_as_owner_of`].
 pub fn owner_of_new_files(directory: &Path, like: &Path) -> io::Result<u32> {
     if geteuid().is_root() {
         owner_of(if directory.exists() { directory } else { like })

@@ -1,4 +1,5 @@
-//! Whether the pages of a slice are in memory, and how they get there. Those of a mapped file may be only on the disk.
+//! Whether the pages of a slice are in memory, and how they get there. Those of a mapped file may be only on
+//! the disk.
 #![allow(unsafe_code)]
 
 use std::io::{self, IoSlice, Read as _, Write as _};
@@ -15,7 +16,8 @@ const PAGE_BYTES_MIN: usize = 4096;
 /// Every pipe takes this much without a reader.
 const PIPE_BYTES_MIN: usize = 512;
 
-/// Whether all pages of `bytes` are in memory, so that touching them does not wait for a disk. Costs about 1 us per 64 pages.
+/// Whether all pages of `bytes` are in memory, so that touching them does not wait for a disk. Costs about 1
+/// us per 64 pages.
 pub fn are_resident(bytes: &[u8]) -> bool {
     let (start, length) = from_page(bytes);
     let mut seen = [0u8; PROBE_BYTES / PAGE_BYTES_MIN];
@@ -46,7 +48,8 @@ pub fn populate(bytes: &[u8]) -> io::Result<()> {
     touch(bytes)
 }
 
-/// Lets the kernel copy a byte of each page into a pipe. A page that cannot be read is then an error, and not a SIGBUS.
+/// Lets the kernel copy a byte of each page into a pipe. A page that cannot be read is then an error, and not
+/// a SIGBUS.
 fn touch(bytes: &[u8]) -> io::Result<()> {
     let touched = bytes.iter().step_by(page_size()).chain(bytes.last());
     let Ok((mut reader, mut writer)) = io::pipe() else {
@@ -65,8 +68,8 @@ fn touch(bytes: &[u8]) -> io::Result<()> {
     Ok(())
 }
 
-/// Makes the mapped pages of `bytes` inactive: Linux evicts them before others, and they are not in a container's working set, which decides
-/// about the eviction of pods. A failure has no effect.
+/// Makes the mapped pages of `bytes` inactive: Linux evicts them before others, and they are not in a
+/// container's working set, which decides about the eviction of pods. A failure has no effect.
 pub(super) fn deactivate(bytes: &[u8]) {
     if let Some(advice) = os::MADV_COLD
         && !bytes.is_empty()

@@ -1,7 +1,8 @@
 //! Notices that a log directory was removed or emptied while its broker runs.
 //!
-//! A developer who wants an empty broker often removes the data first, and stops the broker afterwards. If the broker wrote its small files
-//! there again, the next start would find the traces of a cluster without its metadata, and would refuse to run.
+//! A developer who wants an empty broker often removes the data first, and stops the broker afterwards. If
+//! the broker wrote its small files there again, the next start would find the traces of a cluster without
+//! its metadata, and would refuse to run.
 
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -22,7 +23,8 @@ impl Presence {
         Self { was_seen: AtomicBool::new(meta_properties.exists()), meta_properties }
     }
 
-    /// Whether the directory has lost its `meta.properties`. Waits for the disk. A disk that fails has not vanished.
+    /// Whether the directory has lost its `meta.properties`. Waits for the disk. A disk that fails has not
+    /// vanished.
     pub fn has_vanished(&self) -> bool {
         match self.meta_properties.try_exists() {
             Ok(exists) => self.was_seen.fetch_or(exists, Ordering::Relaxed) && !exists,

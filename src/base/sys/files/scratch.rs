@@ -10,7 +10,8 @@ use rustix::process::geteuid;
 use super::lock::DirectoryLock;
 
 const PREFIX: &str = "ketcd-";
-/// The owner locks this file. It contains the directory's name, so a directory that a user has copied or renamed is not temporary.
+/// The owner locks this file. It contains the directory's name, so a directory that a user has copied or
+/// renamed is not temporary.
 const MARKER: &str = ".temporary";
 
 #[derive(Debug)]
@@ -61,13 +62,15 @@ impl ScratchDir {
     }
 
     fn remove(&mut self) -> io::Result<()> {
-        // The nodes of a cluster can outlive the owner, and would create the directory again, without its marker.
+        // The nodes of a cluster can outlive the owner, and would create the directory again, without its
+        // marker.
         let subdirectories = subdirectories(&self.path)?;
         if subdirectories.iter().any(|node| may_have_broker(node)) {
             return Err(io::ErrorKind::ResourceBusy.into());
         }
 
-        // ORDER: the marker outlasts the logs, so that a later process completes a removal that is interrupted.
+        // ORDER: the marker outlasts the logs, so that a later process completes a removal that is
+        // interrupted.
         subdirectories.iter().try_for_each(fs::remove_dir_all)?;
 
         // NFS and FUSE only rename a file that is open, which would keep the directory.

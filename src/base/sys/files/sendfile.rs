@@ -1,5 +1,6 @@
-//! Sends slices of maps with `sendfile`: the socket takes the pages of the file instead of a copy, and nothing has to be mapped. It keeps
-//! them after the call has returned, so the bytes must never be overwritten (rule S3).
+//! Sends slices of maps with `sendfile`: the socket takes the pages of the file instead of a copy, and
+//! nothing has to be mapped. It keeps them after the call has returned, so the bytes must never be
+//! overwritten (rule S3).
 
 use std::collections::BTreeMap;
 use std::fs::{File, OpenOptions};
@@ -18,7 +19,8 @@ use crate::sys::os;
 
 /// These files may use this part of the limit of open files. Connections have a half, and logs a quarter.
 const OPEN_FILES_DIVISOR: u64 = 16;
-/// The largest group of pages that Linux keeps as one (a folio), with pages of 4 KiB. Advice for a part of one would split it.
+/// The largest group of pages that Linux keeps as one (a folio), with pages of 4 KiB. Advice for a part of
+/// one would split it.
 const FOLIO_BYTES_MAX: usize = 2 << 20;
 
 /// The number of [`SendableFile`]s.
@@ -35,7 +37,8 @@ impl SendableFile {
         if OPEN.load(Ordering::Relaxed) >= most {
             return None;
         }
-        // A new access time would make a send wait for the journal of the file system. Only the file's owner may ask for this.
+        // A new access time would make a send wait for the journal of the file system. Only the file's owner
+        // may ask for this.
         let file = OpenOptions::new().read(true).custom_flags(os::O_NOATIME).open(path).ok()?;
         OPEN.fetch_add(1, Ordering::Relaxed);
         Some(Self(file))
@@ -65,15 +68,16 @@ impl MappedFile {
             Err(rustix::io::Errno::INVAL) => return Err(io::ErrorKind::Unsupported.into()),
             sent => sent?,
         };
-        // Linux counts each call as a use, and so takes pages that are sent in two calls for ones that are used often.
+        // Linux counts each call as a use, and so takes pages that are sent in two calls for ones that are
+        // used often.
         let folio = |position: usize| position / FOLIO_BYTES_MAX * FOLIO_BYTES_MAX;
         self.map.deactivate(folio(start)..folio(start + sent));
         Ok(sent)
     }
 }
 
-/// The files of those among some slices that may be sent with `sendfile`. A slice is known by its address, so it can pass as any other
-/// through code that encodes a response.
+/// The files of those among some slices that may be sent with `sendfile`. A slice is known by its address, so
+/// it can pass as any other through code that encodes a response.
 #[derive(Debug, Clone, Default)]
 pub struct FilesOfSlices(BTreeMap<usize, MappedFile>);
 

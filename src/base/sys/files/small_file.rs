@@ -19,7 +19,8 @@ pub fn read_if_present(path: &Path) -> io::Result<Option<Vec<u8>>> {
     if_present(fs::read(path))
 }
 
-/// Device and inode of the directory at `path`, which is created if it does not exist. A copy of the directory has other values.
+/// Device and inode of the directory at `path`, which is created if it does not exist. A copy of the
+/// directory has other values.
 pub fn directory_identity(path: &Path) -> io::Result<(u64, u64)> {
     fs::create_dir_all(path)?;
     let metadata = fs::metadata(path)?;
@@ -36,7 +37,8 @@ pub fn rename(from: &Path, to: &Path) -> io::Result<()> {
     fs::rename(from, to)
 }
 
-/// The name under which a file is written before it replaces the one at `path`. No other file in a user's directory has it.
+/// The name under which a file is written before it replaces the one at `path`. No other file in a user's
+/// directory has it.
 fn temporary(path: &Path) -> PathBuf {
     let mut name = OsString::from(".");
     name.push(path.file_name().unwrap_or_default());
@@ -44,14 +46,15 @@ fn temporary(path: &Path) -> PathBuf {
     path.with_file_name(name)
 }
 
-/// Creates the directory of the file at `path`, if it is missing. A running broker must not call this for a log directory: if that has
-/// vanished, a few new files in its place would block the next start.
+/// Creates the directory of the file at `path`, if it is missing. A running broker must not call this for a
+/// log directory: if that has vanished, a few new files in its place would block the next start.
 pub fn create_directory_of(path: &Path) -> io::Result<()> {
     path.parent().map_or(Ok(()), fs::create_dir_all)
 }
 
-/// Replaces the file at `path` by one with `contents`. Its directory must exist. If the process dies, either the old or the new file exists.
-/// The file is not synced, so after a power failure it may be old, empty or absent.
+/// Replaces the file at `path` by one with `contents`. Its directory must exist. If the process dies, either
+/// the old or the new file exists. The file is not synced, so after a power failure it may be old, empty or
+/// absent.
 pub fn replace_unsynced(path: &Path, contents: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
     let mut file = fs::File::create(&temporary)?;

@@ -22,7 +22,8 @@ impl From<NotText> for io::Error {
     }
 }
 
-/// The text of a file in UTF-8, or in UTF-16 with a byte order mark (Windows PowerShell writes this). The mark is removed.
+/// The text of a file in UTF-8, or in UTF-16 with a byte order mark (Windows PowerShell writes this). The
+/// mark is removed.
 pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     let text = match bytes.as_slice() {
         [0xFF, 0xFE, units @ ..] => utf_16(units, u16::from_le_bytes)?,
@@ -34,7 +35,8 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     if text.contains('\0') { Err(NotText::Binary) } else { Ok(text) }
 }
 
-/// As [`decode`], for formats whose files may be Latin-1, such as Java's properties: what is not UTF-8 is Latin-1.
+/// As [`decode`], for formats whose files may be Latin-1, such as Java's properties: what is not UTF-8 is
+/// Latin-1.
 pub fn decode_or_latin_1(bytes: Vec<u8>) -> Result<String, NotText> {
     match decode(bytes.clone()) {
         Err(NotText::Utf8 { .. }) if !bytes.contains(&0) => Ok(bytes.into_iter().map(char::from).collect()),

@@ -63,13 +63,15 @@ pub const fn send_flags(has_more: bool) -> libc::c_int {
     if has_more { libc::MSG_NOSIGNAL | libc::MSG_MORE } else { libc::MSG_NOSIGNAL }
 }
 
-/// Limits the unsent bytes that the kernel buffers for a TCP socket beyond the peer's window (`TCP_NOTSENT_LOWAT`). Unlike
-/// `SO_SNDBUF` it does not limit bytes in flight, so it does not reduce throughput.
+/// Limits the unsent bytes that the kernel buffers for a TCP socket beyond the peer's window
+/// (`TCP_NOTSENT_LOWAT`). Unlike `SO_SNDBUF` it does not limit bytes in flight, so it does not reduce
+/// throughput.
 pub fn limit_unsent(socket: &impl AsFd, bytes: u32) -> io::Result<()> {
     let length = libc::socklen_t::try_from(size_of::<u32>()).unwrap_or_default();
     let option = libc::TCP_NOTSENT_LOWAT;
     let value = std::ptr::from_ref(&bytes).cast();
-    // SAFETY: the descriptor is borrowed and open; the value is a u32 that lives during the call, and `length` is its size.
+    // SAFETY: the descriptor is borrowed and open; the value is a u32 that lives during the call, and
+    // `length` is its size.
     let status =
         unsafe { libc::setsockopt(socket.as_fd().as_raw_fd(), libc::IPPROTO_TCP, option, value, length) };
     if status == 0 { Ok(()) } else { Err(io::Error::last_os_error()) }
@@ -80,8 +82,9 @@ pub fn is_socket(entry: &Path) -> bool {
     std::fs::read_link(entry).is_ok_and(|target| target.to_string_lossy().starts_with("socket:"))
 }
 
-/// Disables transparent huge pages for this process. Otherwise they back the allocator's first gigabyte, and an idle broker uses
-/// three times the memory that it needs. Call this before threads are started. A failure has no effect.
+/// Disables transparent huge pages for this process. Otherwise they back the allocator's first gigabyte, and
+/// an idle broker uses three times the memory that it needs. Call this before threads are started. A failure
+/// has no effect.
 pub fn use_ordinary_pages() {
     let _ = rustix::thread::disable_transparent_huge_pages(true);
 }
@@ -103,7 +106,8 @@ impl ParentDeathSignal {
             // The parent may have ended before the line above.
             if getppid() == Some(parent) { Ok(()) } else { Err(io::ErrorKind::BrokenPipe.into()) }
         };
-        // SAFETY: between fork and exec only two system calls are made; nothing is allocated and no lock is taken.
+        // SAFETY: between fork and exec only two system calls are made; nothing is allocated and no lock is
+        // taken.
         unsafe {
             command.pre_exec(before_exec);
         }
@@ -114,7 +118,8 @@ impl ParentDeathSignal {
     pub const fn cancel(&mut self) {}
 }
 
-/// A timer for one task, with the kernel's precision (tens of microseconds). That of tokio's timer is one millisecond.
+/// A timer for one task, with the kernel's precision (tens of microseconds). That of tokio's timer is one
+/// millisecond.
 #[derive(Debug)]
 pub struct PreciseTimer {
     timer: AsyncFd<OwnedFd>,
@@ -128,8 +133,8 @@ impl PreciseTimer {
     pub fn new() -> io::Result<Self> {
         let flags = TimerfdFlags::NONBLOCK | TimerfdFlags::CLOEXEC;
         let timer = rustix::time::timerfd_create(TimerfdClockId::Boottime, flags)?;
-        // SAFETY: an `OwnedFd` is open and stays the same descriptor until it is dropped, which the `AsyncFd` that owns it does after
-        // it has left the reactor.
+        // SAFETY: an `OwnedFd` is open and stays the same descriptor until it is dropped, which the `AsyncFd`
+        // that owns it does after it has left the reactor.
         let timer = unsafe { AsyncFd::register_with_interest(timer, Interest::READABLE) }?;
         Ok(Self { timer })
     }

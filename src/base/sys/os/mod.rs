@@ -1,5 +1,5 @@
-//! The calls that only Linux has, and their counterparts for macOS. Both files have the same items. The counterparts use only POSIX, so
-//! that the feature `portable` can test them on Linux.
+//! The calls that only Linux has, and their counterparts for macOS. Both files have the same items. The
+//! counterparts use only POSIX, so that the feature `portable` can test them on Linux.
 #![allow(unsafe_code)]
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]

@@ -1,4 +1,5 @@
-//! The counterparts of the items in `linux.rs`, which describes them. What only saves time or memory there does nothing here.
+//! The counterparts of the items in `linux.rs`, which describes them. What only saves time or memory there
+//! does nothing here.
 
 use std::fs::{self, File};
 use std::io;

@@ -33,11 +33,11 @@ impl DataFile {
         self.file.write_all_at(bytes, position)
     }
 
-    /// As [`DataFile::write_at`], and cheaper for small writes that follow each other. A failed disk may then cause an error only at the next
-    /// sync.
+    /// As [`DataFile::write_at`], and cheaper for small writes that follow each other. A failed disk may then
+    /// cause an error only at the next sync.
     ///
-    /// If the process dies meanwhile, the file has either a prefix of `bytes`, as after every write, or any part of them without the eight
-    /// bytes at `stored_last_at`.
+    /// If the process dies meanwhile, the file has either a prefix of `bytes`, as after every write, or any
+    /// part of them without the eight bytes at `stored_last_at`.
     pub fn append_at(&self, bytes: &[u8], stored_last_at: usize, position: u64) -> io::Result<()> {
         self.volume.faults().before_data_write()?;
         let is_stored = self.appender.lock().store(&self.file, bytes, stored_last_at, position);
@@ -73,8 +73,8 @@ impl DataFile {
         self.file.read_exact_at(buffer, position)
     }
 
-    /// Extends the file from `size` to `new_size` bytes. The new bytes read as zeros. With `reserves` they have their disk space, and this
-    /// may wait for the disk; otherwise they use space when they are written.
+    /// Extends the file from `size` to `new_size` bytes. The new bytes read as zeros. With `reserves` they
+    /// have their disk space, and this may wait for the disk; otherwise they use space when they are written.
     ///
     /// Errors: `StorageFull` if the disk (or the test's quota) has no room; an I/O error.
     pub fn extend(&self, size: u64, new_size: u64, reserves: bool) -> io::Result<()> {
@@ -89,14 +89,15 @@ impl DataFile {
 
         let reserved = faults.before_fallocate().and_then(|()| os::allocate(&self.file, size, length));
         match reserved {
-            // On a file system without fallocate, zeros reserve the space as well. They must not begin before `size`, because appends
-            // write there at the same time.
+            // On a file system without fallocate, zeros reserve the space as well. They must not begin before
+            // `size`, because appends write there at the same time.
             Err(rustix::io::Errno::OPNOTSUPP) => self.write_zeros(size, length),
             reserved => Ok(reserved?),
         }
     }
 
-    /// Overwrites `length` bytes from `position` on with zeros. The file keeps its size, so maps of it stay valid.
+    /// Overwrites `length` bytes from `position` on with zeros. The file keeps its size, so maps of it stay
+    /// valid.
     pub fn write_zeros(&self, position: u64, length: u64) -> io::Result<()> {
         const ZEROS: &[u8] = &[0; 64 * 1024];
         self.volume.faults().before_data_write()?;
@@ -111,7 +112,8 @@ impl DataFile {
         Ok(())
     }
 
-    /// Waits until the file's bytes and size are on the disk. An error is final: the caller must stop using the directory.
+    /// Waits until the file's bytes and size are on the disk. An error is final: the caller must stop using
+    /// the directory.
     pub fn sync(&self) -> io::Result<()> {
         let _call = self.volume.pending().begin_bulk("fdatasync");
         self.volume.faults().before_sync()?;
@@ -126,7 +128,8 @@ impl DataFile {
         self.file.set_len(size)
     }
 
-    /// Sets the modification time, in milliseconds since the Unix epoch: a copy keeps the time of its original.
+    /// Sets the modification time, in milliseconds since the Unix epoch: a copy keeps the time of its
+    /// original.
     pub fn set_modified_ms(&self, modified_ms: i64) -> io::Result<()> {
         let _call = self.volume.pending().begin("utimensat");
         let since_epoch = Duration::from_millis(u64::try_from(modified_ms).unwrap_or_default());

@@ -72,8 +72,8 @@ impl Faults {
         self.set(|present| present.fail_opens = fail);
     }
 
-    /// Allows `steps` more changes of files and names (writes, syncs, renames, removals) and fails all later ones with EIO: the disk
-    /// is then in the state of a crash at that point. `None` removes the limit.
+    /// Allows `steps` more changes of files and names (writes, syncs, renames, removals) and fails all later
+    /// ones with EIO: the disk is then in the state of a crash at that point. `None` removes the limit.
     pub fn set_steps_left(&self, steps: Option<u64>) {
         self.set(|present| (present.steps_left, present.is_full) = (steps, false));
     }

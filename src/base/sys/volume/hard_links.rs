@@ -1,7 +1,9 @@
-//! Files that two directories have in common: a log directory that was adopted from another one uses the same segments.
+//! Files that two directories have in common: a log directory that was adopted from another one uses the same
+//! segments.
 //!
-//! A file system with reflinks (XFS, Btrfs) stores the bytes once until one side changes them. On others both sides have a hard link to
-//! one file, which must not be changed: [`crate::sys::Volume::open_to_change`] replaces it by a copy first.
+//! A file system with reflinks (XFS, Btrfs) stores the bytes once until one side changes them. On others both
+//! sides have a hard link to one file, which must not be changed: [`crate::sys::Volume::open_to_change`]
+//! replaces it by a copy first.
 
 use std::fs::{self, File, OpenOptions};
 use std::io;
@@ -24,8 +26,8 @@ pub enum LinkOutcome {
 }
 
 impl Volume {
-    /// Makes the file `from` available as `path`, without copying its bytes if possible. Neither file changes when the other one does, if
-    /// `path` is changed only through a volume. Not synced.
+    /// Makes the file `from` available as `path`, without copying its bytes if possible. Neither file changes
+    /// when the other one does, if `path` is changed only through a volume. Not synced.
     pub fn link_or_copy(&self, from: &Path, path: &str) -> io::Result<LinkOutcome> {
         may_block("link");
         let to = &self.root().join(path);
@@ -51,7 +53,8 @@ impl Volume {
         has_other_names(&self.root().join(path))
     }
 
-    /// Replaces a file by a copy of its first `length` bytes. Readers and other names keep the old file. The name is not synced.
+    /// Replaces a file by a copy of its first `length` bytes. Readers and other names keep the old file. The
+    /// name is not synced.
     pub fn keep_start(&self, path: &str, length: u64) -> io::Result<()> {
         let _call = self.pending().begin_bulk("write");
         self.faults().before_data_write()?;
@@ -108,7 +111,8 @@ fn new_file(path: &Path, like: &fs::Metadata) -> io::Result<File> {
     Ok(file)
 }
 
-/// Copies the first `length` bytes of a file, or all if it is shorter. The copy keeps the mode and the modification time, and is synced.
+/// Copies the first `length` bytes of a file, or all if it is shorter. The copy keeps the mode and the
+/// modification time, and is synced.
 fn copy_start(from: &Path, to: &Path, length: u64) -> io::Result<()> {
     use io::Read as _;
     let source = File::open(from)?;

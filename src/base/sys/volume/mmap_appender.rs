@@ -1,6 +1,7 @@
 //! Stores small pieces in a file's page cache through a map, without a system call for each.
 //!
-//! A `pwrite` of one small record batch costs 1.6 us on a virtual machine with ext4, a store 0.3, with its part of the page faults.
+//! A `pwrite` of one small record batch costs 1.6 us on a virtual machine with ext4, a store 0.3, with its
+//! part of the page faults.
 #![allow(unsafe_code)]
 
 use std::fs::File;
@@ -27,8 +28,8 @@ pub(super) struct MmapAppender {
 }
 
 impl MmapAppender {
-    /// Stores `bytes` at `position`, the eight from `last` on after all others. Returns `false` if they must be written by a system call
-    /// instead, which also returns the error of a full disk.
+    /// Stores `bytes` at `position`, the eight from `last` on after all others. Returns `false` if they must
+    /// be written by a system call instead, which also returns the error of a full disk.
     pub fn store(&mut self, file: &File, bytes: &[u8], last: usize, position: u64) -> bool {
         if bytes.len() > PIECE_BYTES_MAX {
             *self = Self::default();
@@ -45,12 +46,13 @@ impl MmapAppender {
             self.start = start;
         }
         let Some(map) = &mut self.map else {
-            // The file system cannot map a file for writing. The next attempt follows after the same number of pieces.
+            // The file system cannot map a file for writing. The next attempt follows after the same number
+            // of pieces.
             self.pieces = 0;
             return false;
         };
-        // SAFETY: the range is in the map, which is used here only. Other maps of the file are read below the log's end, which is at
-        // `position`. `map` has installed the handler.
+        // SAFETY: the range is in the map, which is used here only. Other maps of the file are read below the
+        // log's end, which is at `position`. `map` has installed the handler.
         let stored = unsafe { sigbus::store(bytes, last, map.as_mut_ptr(), MAP_BYTES, at) };
         if !stored {
             *self = Self::default();
@@ -62,8 +64,8 @@ impl MmapAppender {
 fn map(file: &File, start: u64) -> Option<MmapMut> {
     // A program that uses this library may not have done it at its start.
     sigbus::install().ok()?;
-    // SAFETY: the file belongs to a directory that this process has locked. If it is shorter than the map, or its disk fails, the handler
-    // ends the store.
+    // SAFETY: the file belongs to a directory that this process has locked. If it is shorter than the map, or
+    // its disk fails, the handler ends the store.
     let map = unsafe { MmapOptions::new().offset(start).len(MAP_BYTES).map_mut(file) }.ok()?;
     // Otherwise Linux reads the pages after a new one ahead.
     map.advise(Advice::Random).ok()?;
@@ -134,7 +136,8 @@ mod tests {
         assert_eq!(stored(8000), 6);
     }
 
-    /// The disk has no space for the page in the middle of a piece: that ends the store there, like the death of the process.
+    /// The disk has no space for the page in the middle of a piece: that ends the store there, like the death
+    /// of the process.
     #[test]
     fn store_that_ends_in_the_middle_leaves_its_last_word_unchanged() {
         let page_bytes = rustix::param::page_size() as u64;

@@ -107,14 +107,16 @@ impl Volume {
         Ok(DataFile::new(file, Arc::clone(self)))
     }
 
-    /// Opens an existing file for `sendfile`. `None` if that fails, or too many are open: its bytes can also be sent from a map.
+    /// Opens an existing file for `sendfile`. `None` if that fails, or too many are open: its bytes can also
+    /// be sent from a map.
     pub fn open_to_send(&self, path: &str) -> Option<SendableFile> {
         let _call = self.pending.begin("open");
         SendableFile::open(&self.root.join(path))
     }
 
-    /// Opens an existing file for reading and writing. If the file has other names (hard links), it is replaced by a copy first: another
-    /// directory uses the same bytes. Then this costs as much as the file is large.
+    /// Opens an existing file for reading and writing. If the file has other names (hard links), it is
+    /// replaced by a copy first: another directory uses the same bytes. Then this costs as much as the file
+    /// is large.
     pub fn open_to_change(self: &Arc<Self>, path: &str) -> io::Result<DataFile> {
         let _call = self.pending.begin_bulk("open");
         self.faults.before_open()?;
@@ -146,7 +148,8 @@ impl Volume {
         fs::write(path, bytes)
     }
 
-    /// As [`Volume::write_rebuildable`], but a full disk is no error: there is no file then, and it is rebuilt when it is needed.
+    /// As [`Volume::write_rebuildable`], but a full disk is no error: there is no file then, and it is
+    /// rebuilt when it is needed.
     pub fn write_unless_full(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         match self.write_rebuildable(path, bytes) {
             Err(error) if is_full(&error) => self.remove_file(path),
@@ -154,8 +157,8 @@ impl Volume {
         }
     }
 
-    /// Makes `bytes` all that a file has from `position` on, without a sync: for data that can be rebuilt. Creates the file if it does not exist.
-    /// Returns its size before.
+    /// Makes `bytes` all that a file has from `position` on, without a sync: for data that can be rebuilt.
+    /// Creates the file if it does not exist. Returns its size before.
     pub fn replace_end(self: &Arc<Self>, path: &str, position: u64, bytes: &[u8]) -> io::Result<u64> {
         let file = if_present(self.open_to_change(path))?.map_or_else(|| self.create_file(path), Ok)?;
         let size = file.size()?;
@@ -189,8 +192,8 @@ impl Volume {
         File::open(parent)?.sync_all()
     }
 
-    /// As [`Volume::write_atomically`], also on a full disk: then the old file is overwritten, which needs no space. Only for a file whose
-    /// reader recognizes one that was not written completely.
+    /// As [`Volume::write_atomically`], also on a full disk: then the old file is overwritten, which needs no
+    /// space. Only for a file whose reader recognizes one that was not written completely.
     pub fn write_also_if_full(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let full = match self.write_atomically(path, bytes) {
             Err(error) if is_full(&error) => error,

@@ -1,6 +1,7 @@
 //! The calls on a volume that have not returned yet. They reveal a disk that does not respond.
 //!
-//! Their age is counted in ticks of the caller, not on a clock: a process that was paused must not blame its disk.
+//! Their age is counted in ticks of the caller, not on a clock: a process that was paused must not blame its
+//! disk.
 
 use std::collections::BTreeMap;
 
@@ -41,7 +42,8 @@ impl PendingCalls {
         self.add(PendingCall { name, ticks: 0, is_bulk: false })
     }
 
-    /// As [`PendingCalls::begin`], for a call that may take long on a disk that works. It ages only while no sync is completed.
+    /// As [`PendingCalls::begin`], for a call that may take long on a disk that works. It ages only while no
+    /// sync is completed.
     pub(in crate::sys) fn begin_bulk(&self, name: &'static str) -> CallGuard<'_> {
         self.add(PendingCall { name, ticks: 0, is_bulk: true })
     }

@@ -1,7 +1,7 @@
 //! The time on which the clocks of the brokers agree (rule S15). Pure.
 //!
-//! Each clock is given as the time that it showed when this machine booted. That stays the same while the clock runs and while the machine
-//! sleeps, and changes only when the clock is set.
+//! Each clock is given as the time that it showed when this machine booted. That stays the same while the
+//! clock runs and while the machine sleeps, and changes only when the clock is set.
 
 use std::time::Duration;
 
@@ -12,7 +12,8 @@ const TOLERANCE_MS: Millis = 10_000;
 /// A jump of the median counts when it has lasted this long.
 pub const JUMP_COUNTS_AFTER: Duration = Duration::from_millis(JUMP_COUNTS_AFTER_MS.unsigned_abs());
 const JUMP_COUNTS_AFTER_MS: Millis = 600_000;
-/// By one clock, a longer time between two runs counts as a jump: the machine may have booted with a wrong one.
+/// By one clock, a longer time between two runs counts as a jump: the machine may have booted with a wrong
+/// one.
 const PAUSE_MAX_MS: Millis = 3_600_000;
 /// The same by two equal clocks, which may have one wrong source. It covers a weekend.
 const CONFIRMED_PAUSE_MAX_MS: Millis = 72 * PAUSE_MAX_MS;
@@ -29,9 +30,11 @@ pub(super) struct Agreement {
     later_median: Millis,
     jump: Option<Jump>,
     origin: Origin,
-    /// A broker without a last run lets nothing expire until then, unless it reads a second clock, or none can come.
+    /// A broker without a last run lets nothing expire until then, unless it reads a second clock, or none
+    /// can come.
     unconfirmed_until: Option<Duration>,
-    /// The last time that two clocks have shown together, or the time of the last run. It decides between two clocks that differ.
+    /// The last time that two clocks have shown together, or the time of the last run. It decides between two
+    /// clocks that differ.
     last_shared: Option<Millis>,
     /// What this broker's clock showed at the last comparison.
     own: Millis,
@@ -94,7 +97,8 @@ impl Agreement {
         self.last_shared = Some(last.accepted);
     }
 
-    /// Notes what this broker's own clock shows at `now`, so that [`Agreement::log_append_time`] knows when that clock has jumped.
+    /// Notes what this broker's own clock shows at `now`, so that [`Agreement::log_append_time`] knows when
+    /// that clock has jumped.
     pub fn observe_own(&mut self, own: Millis, now: Duration) {
         if !are_equal(own, self.own) {
             self.readings_outdated_until = now + SECOND_CLOCK_WITHIN;
@@ -102,7 +106,8 @@ impl Agreement {
         self.own = own;
     }
 
-    /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other clock.
+    /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other
+    /// clock.
     pub fn observe(&mut self, mut clocks: Vec<Millis>, is_only_broker: bool, now: Duration) {
         clocks.sort_unstable();
         let Some(median) = clocks.get(clocks.len().saturating_sub(1) / 2).copied() else { return };
@@ -146,7 +151,8 @@ impl Agreement {
         replaces
     }
 
-    /// A further jump in the same direction does not begin the wait again, so expiry goes on with a clock that keeps jumping.
+    /// A further jump in the same direction does not begin the wait again, so expiry goes on with a clock
+    /// that keeps jumping.
     fn jump_to(&self, median: Millis, now: Duration) -> Jump {
         match self.jump {
             Some(jump) if jump.to.min(median) > self.accepted => Jump { to: jump.to.min(median), ..jump },
@@ -174,8 +180,9 @@ impl Agreement {
 
     /// The timestamp for a topic with `LogAppendTime`, if this broker's clock shows `own` at `now`.
     ///
-    /// A timestamp that is far ahead blocks the retention of its segment and of all later ones, so the agreed time counts. The exception is
-    /// a laptop that has just woken: its clock has jumped and is right, and the comparison of the clocks takes some seconds to show that.
+    /// A timestamp that is far ahead blocks the retention of its segment and of all later ones, so the agreed
+    /// time counts. The exception is a laptop that has just woken: its clock has jumped and is right, and the
+    /// comparison of the clocks takes some seconds to show that.
     pub fn log_append_time(&self, own: Millis, now: Duration) -> Millis {
         let agreed = self.most_likely();
         let has_just_jumped = !are_equal(own, self.own) || now < self.readings_outdated_until;
@@ -185,7 +192,8 @@ impl Agreement {
         if may_have_slept || are_equal(own, agreed) { own } else { agreed }
     }
 
-    /// While one of three brokers is down, two clocks may differ without a majority. The one that has not jumped is probably right.
+    /// While one of three brokers is down, two clocks may differ without a majority. The one that has not
+    /// jumped is probably right.
     fn most_likely(&self) -> Millis {
         match self.last_shared {
             Some(shared) if !are_equal(self.earlier_median, self.later_median) => {
@@ -304,7 +312,8 @@ mod tests {
         assert_eq!(accepted, [0, 15 * DAY, 0]);
     }
 
-    /// A broker whose clock has agreed with two others. The first of `days` is what its own clock shows from the first minute on.
+    /// A broker whose clock has agreed with two others. The first of `days` is what its own clock shows from
+    /// the first minute on.
     fn after_jump(days: &[Millis]) -> Agreement {
         let minute = Duration::from_secs(60);
         let mut agreement = Agreement::new(0, Duration::ZERO);

@@ -1,10 +1,10 @@
 //! The only module that reads the system clocks.
 //!
-//! Deadlines and waits use [`Clock::elapsed`], which never goes back and includes the time while the machine sleeps (CLOCK_BOOTTIME): after a
-//! suspend, the lease has expired.
+//! Deadlines and waits use [`Clock::elapsed`], which never goes back and includes the time while the machine
+//! sleeps (CLOCK_BOOTTIME): after a suspend, the lease has expired.
 //!
-//! One wall clock is no evidence of an age (rule S15). What can expire is stamped with [`Clock::latest_ms`], and expires by
-//! [`Clock::earliest_ms`]. Both are [`Clock::now_ms`] while the clocks of the brokers agree.
+//! One wall clock is no evidence of an age (rule S15). What can expire is stamped with [`Clock::latest_ms`],
+//! and expires by [`Clock::earliest_ms`]. Both are [`Clock::now_ms`] while the clocks of the brokers agree.
 
 mod agreement;
 
@@ -120,7 +120,8 @@ impl Clock {
         self.agreed_ms(|time| time.latest.load(Ordering::Relaxed))
     }
 
-    /// The timestamp for records of a topic with `LogAppendTime`. It is this machine's clock, unless the other brokers contradict that.
+    /// The timestamp for records of a topic with `LogAppendTime`. It is this machine's clock, unless the
+    /// other brokers contradict that.
     pub fn log_append_time_ms(&self) -> Millis {
         let own = self.now_ms();
         let Source::Broker(time) = &self.0 else { return own };
@@ -162,7 +163,8 @@ impl Clock {
         self.boot_ms(self.now_ms())
     }
 
-    /// Compares this machine's wall clock with its past, and with the `others`, each as its [`Clock::boot_ms`].
+    /// Compares this machine's wall clock with its past, and with the `others`, each as its
+    /// [`Clock::boot_ms`].
     pub fn compare(&self, others: impl IntoIterator<Item = Millis>, is_only_broker: bool) {
         let own = self.own_boot_ms();
         let clocks = others.into_iter().chain([own]).collect();
@@ -177,7 +179,8 @@ impl Clock {
         self.change_agreement(|agreement| agreement.resume(last.map(|ms| self.boot_ms(ms))));
     }
 
-    /// Lets a night between two runs count without a second clock, for a broker whose records are those of a developer.
+    /// Lets a night between two runs count without a second clock, for a broker whose records are those of a
+    /// developer.
     pub fn trust_own_clock(&self) {
         self.change_agreement(|agreement| agreement.trusts_own_clock = true);
     }

@@ -1,10 +1,11 @@
-//! Moves replicas when brokers join or leave: the controller carries out the plan of [`ketcd_controller::balance`] by ordinary
-//! reassignments, a few partitions at a time.
+//! Moves replicas when brokers join or leave: the controller carries out the plan of
+//! [`ketcd_controller::balance`] by ordinary reassignments, a few partitions at a time.
 //!
-//! The request is stored in etcd as dynamic configuration: [`LEAVING`] for a broker that leaves the cluster, [`REBALANCE`] for the cluster.
-//! So the work continues if the command or the controller that started it ends. Each round computes the plan again from the image.
-//! Brokers that are offline for too long are emptied without a request: see [`super::replacement`]. Those replicas move back by themselves:
-//! see [`ketcd_controller::substitutes`].
+//! The request is stored in etcd as dynamic configuration: [`LEAVING`] for a broker that leaves the cluster,
+//! [`REBALANCE`] for the cluster. So the work continues if the command or the controller that started it
+//! ends. Each round computes the plan again from the image. Brokers that are offline for too long are emptied
+//! without a request: see [`super::replacement`]. Those replicas move back by themselves: see
+//! [`ketcd_controller::substitutes`].
 
 mod next_plan;
 #[cfg(test)]
@@ -43,12 +44,14 @@ use crate::peers::Peers;
 
 /// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
 pub const REBALANCE: &str = "ketcd.rebalance";
-/// The same, set by the controller after brokers have joined. This rebalance moves no replica only because it shares a node.
+/// The same, set by the controller after brokers have joined. This rebalance moves no replica only because it
+/// shares a node.
 const REBALANCE_AUTOMATIC: &str = "ketcd.rebalance.automatic";
 
 /// Time between two rounds while there is nothing to move.
 const IDLE: Duration = Duration::from_secs(1);
-/// While replicas cannot move, the pause grows by [`IDLE`] for every this many topics, because a plan visits them all.
+/// While replicas cannot move, the pause grows by [`IDLE`] for every this many topics, because a plan visits
+/// them all.
 const TOPICS_PER_IDLE: f64 = 5_000.0;
 /// Time between two rounds while replicas move.
 const BUSY: Duration = Duration::from_millis(200);
@@ -159,8 +162,8 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
     }
 }
 
-/// Replicas move back only when the set of brokers is stable, so that a broker that returns briefly causes no copies. During a rebalance
-/// they move without delay, because they would otherwise undo its result.
+/// Replicas move back only when the set of brokers is stable, so that a broker that returns briefly causes no
+/// copies. During a rebalance they move without delay, because they would otherwise undo its result.
 fn may_move_back(cx: &BrokerContext, keys: Balancing) -> bool {
     keys.is_rebalancing()
         || cx.brokers_settled_for() >= keys.replace_after.map_or(SETTLED, |delay| delay.min(SETTLED))
@@ -179,8 +182,9 @@ fn not_replaced(gone: &BTreeMap<BrokerId, usize>) -> Option<Problem> {
 
     let problem = Message {
         fact: &format!(
-            "{} cannot be moved off broker {first}, or off another broker that is gone or leaves. Either the partition has no leader, or no other \
-             broker is left or has room (replica.replacement.disk.percent), or a drain waits for one in the same rack",
+            "{} cannot be moved off broker {first}, or off another broker that is gone or leaves. Either the \
+             partition has no leader, or no other broker is left or has room \
+             (replica.replacement.disk.percent), or a drain waits for one in the same rack",
             count(replicas, "replica")
         ),
         consequence: "such a partition stays under-replicated",
@@ -256,7 +260,8 @@ fn scaled(pause: Duration, image: &ClusterImage) -> Duration {
     pause + IDLE.mul_f64(image.topics.len() as f64 / TOPICS_PER_IDLE)
 }
 
-/// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next round.
+/// Starts or cancels reassignments that were planned in the image `planned`. Returns the time until the next
+/// round.
 async fn begin(
     balancer: &Balancer,
     planned: &ClusterImage,
@@ -283,7 +288,10 @@ async fn begin(
     let refused: Vec<_> = outcomes.filter_map(|(request, outcome)| Some((request, outcome.err()?))).collect();
     if let Some((request, cause)) = refused.first() {
         let partitions = refused.len();
-        warn!(partitions, topic = %request.topic, partition = request.partition, %cause, "replicas do not move yet");
+        warn!(
+            partitions, topic = %request.topic, partition = request.partition, %cause,
+            "replicas do not move yet"
+        );
     }
     if refused.len() < requests.len() { BUSY } else { REFUSED }
 }
@@ -292,7 +300,8 @@ fn has_same_assignment(a: &PartitionImage, b: &PartitionImage) -> bool {
     (&a.replicas, &a.adding, &a.removing, &a.displaced) == (&b.replicas, &b.adding, &b.removing, &b.displaced)
 }
 
-/// Ends a rebalance: elects the preferred leaders and clears its keys. A request that came after an automatic one was planned stays.
+/// Ends a rebalance: elects the preferred leaders and clears its keys. A request that came after an automatic
+/// one was planned stays.
 async fn finish(balancer: &Balancer, image: &ClusterImage, was_asked: bool) {
     let elect: Vec<ElectionRequest> = image
         .partitions()
@@ -312,7 +321,8 @@ async fn finish(balancer: &Balancer, image: &ClusterImage, was_asked: bool) {
     }
 }
 
-/// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does not list them.
+/// Unregisters brokers that gave away all of their replicas and are gone, so that the cluster's health does
+/// not list them.
 async fn unregister(balancer: &Balancer, image: &ClusterImage, left: BTreeSet<BrokerId>) {
     for id in left {
         // Only an operator knows that a broker will not return.
@@ -322,7 +332,8 @@ async fn unregister(balancer: &Balancer, image: &ClusterImage, left: BTreeSet<Br
             balancer.admin.forget_broker(id, WHO).await
         };
         let unregistered = match removed {
-            // Clear the mark last: while it is set, this is tried again. A broker that returns with this id is an ordinary one.
+            // Clear the mark last: while it is set, this is tried again. A broker that returns with this id
+            // is an ordinary one.
             Ok(()) | Err(MetadataError::NotFound { .. }) => {
                 balancer.cx.edit_config(ConfigEntity::Broker(id), clear_marks).await
             }
@@ -335,13 +346,14 @@ async fn unregister(balancer: &Balancer, image: &ClusterImage, left: BTreeSet<Br
     }
 }
 
-/// Clears what the configuration of a broker that left says about that machine. The next broker with the same id takes leaderships and
-/// replicas.
+/// Clears what the configuration of a broker that left says about that machine. The next broker with the same
+/// id takes leaderships and replicas.
 fn clear_marks(entries: &mut BTreeMap<String, String>) {
     entries.retain(|key, _| ![LEAVING, DRAINING, CORDONED_LOG_DIRS].contains(&key.as_str()));
 }
 
-/// Clears [`REMOVED`] for the brokers that have returned, so that deletions wait for them again when they are replaced.
+/// Clears [`REMOVED`] for the brokers that have returned, so that deletions wait for them again when they are
+/// replaced.
 async fn clear_removed(cx: &BrokerContext, image: &ClusterImage) {
     let returned: Vec<_> = image.brokers.keys().copied().filter(|id| is_marked_removed(image, *id)).collect();
     for id in returned {
@@ -352,7 +364,8 @@ async fn clear_removed(cx: &BrokerContext, image: &ClusterImage) {
     }
 }
 
-/// Number of reassignments that make progress. One that waits for a broker that is offline, or for a leader, does not count.
+/// Number of reassignments that make progress. One that waits for a broker that is offline, or for a leader,
+/// does not count.
 fn under_way(image: &ClusterImage) -> usize {
     let goes_on = |state: &PartitionImage| {
         election::leader_now(image, state).is_some()
@@ -375,8 +388,9 @@ fn waits_for_others(state: &PartitionImage) -> bool {
         && !target_replicas(state).iter().all(is_in_sync)
 }
 
-/// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so that the next plan chooses
-/// another target; and moves to a leaving broker that is offline, or has a disk that is full or has failed.
+/// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so
+/// that the next plan chooses another target; and moves to a leaving broker that is offline, or has a disk
+/// that is full or has failed.
 fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Reassign> {
     image
         .partitions()
@@ -384,7 +398,8 @@ fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Rea
             let is_substitute =
                 |id: &BrokerId| state.substitutes(&original_replicas(state)).any(|one| one.id == *id);
             let is_left = state.removing.iter().any(|id| leaves(*id) || is_substitute(id));
-            // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is deleted.
+            // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is
+            // deleted.
             let has_other_target = || {
                 image.brokers.values().any(|live| {
                     live.takes_replicas() && !leaves(live.id) && !state.replicas.contains(&live.id)

@@ -30,7 +30,8 @@ pub(super) struct NextPlan {
 }
 
 impl Round {
-    /// The first of these that has something to do: replacements, their return, and what an operator has requested.
+    /// The first of these that has something to do: replacements, their return, and what an operator has
+    /// requested.
     pub fn next_plan(&self, image: &ClusterImage, described: &Described, most: usize) -> NextPlan {
         let space = Space::new(image, described, self.keys.disk_percent_max);
         let none = &BTreeSet::new();

@@ -59,8 +59,9 @@ fn broker_cannot_leave_if_too_few_brokers_remain_for_its_partitions() {
     let refused = check_leaving(&image(&[1, 2, 3], &[], &[], &[1, 2, 3]), BrokerId(1)).unwrap_err();
     assert_eq!(
         refused.to_string(),
-        "broker 1 cannot leave: 1 topic needs 3 brokers, such as t, and only 2 others would stay: start another broker first, or give \
-         those topics fewer replicas while this one drains (ketcd cluster drain 1)"
+        "broker 1 cannot leave: 1 topic needs 3 brokers, such as t, and only 2 others would stay: start \
+         another broker first, or give those topics fewer replicas while this one drains (ketcd cluster \
+         drain 1)"
     );
     let others_leave = image(&[1, 2, 3, 4], &[], &[4], &[1, 2, 3]);
     assert!(check_leaving(&others_leave, BrokerId(1)).is_err(), "a leaving broker accepts no replicas");

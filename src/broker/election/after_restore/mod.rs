@@ -1,7 +1,8 @@
 //! Leaders after etcd was restored from a backup (rules E13, E17).
 //!
-//! The restored records of partitions may be outdated, so the logs decide ([`ketcd_replication::restored`]). Every broker reports its logs
-//! ([`report`]), and reads the reports of the others until each partition has a leader and no log is left over.
+//! The restored records of partitions may be outdated, so the logs decide ([`ketcd_replication::restored`]).
+//! Every broker reports its logs ([`report`]), and reads the reports of the others until each partition has a
+//! leader and no log is left over.
 
 pub mod report;
 
@@ -40,7 +41,8 @@ fn is_restored(image: &ClusterImage, topic: &TopicImage) -> bool {
     !topic.deleting && topic.partitions.iter().any(|state| image.is_from_backup(topic, state))
 }
 
-/// Elects leaders of partitions that wait for logs, and separates the logs that are left over from their topics, until `stop`.
+/// Elects leaders of partitions that wait for logs, and separates the logs that are left over from their
+/// topics, until `stop`.
 pub async fn run(restore: Arc<AfterRestore>, stop: CancellationToken) {
     let mut images = ImageUpdates::new(&restore.cx, stop);
     let mut pause = None;
@@ -89,7 +91,8 @@ impl AfterRestore {
         restored
     }
 
-    /// If only the logs show that etcd is older, and an operator has accepted that: marks all records as restored.
+    /// If only the logs show that etcd is older, and an operator has accepted that: marks all records as
+    /// restored.
     async fn accept_older_epochs(&self, image: &ClusterImage) {
         if !self.cx.broker_config().etcd.accept_rollback {
             return;
@@ -102,7 +105,8 @@ impl AfterRestore {
         }
     }
 
-    /// Carries out the elections and changes that follow from the reported logs. Returns whether nothing is left to do.
+    /// Carries out the elections and changes that follow from the reported logs. Returns whether nothing is
+    /// left to do.
     async fn settle_restored(self: &Arc<Self>, image: &Arc<ClusterImage>) -> bool {
         if !self.has_set_logs_aside(image) {
             return false;
@@ -141,7 +145,8 @@ impl AfterRestore {
         let mut changes = Vec::new();
         for (id, index) in restored.iter().copied() {
             let Some(topic) = image.topics.get(&id) else { continue };
-            // An unclean election would let whichever broker starts first lead, so only an operator can request one.
+            // An unclean election would let whichever broker starts first lead, so only an operator can
+            // request one.
             let rules = ElectionRules { unclean: false, ..self.cx.election_rules(image, topic) };
             let logs = reports.of(image, (id, index));
             match restored::elect(image.at(id, index), rules, &logs) {
@@ -192,14 +197,17 @@ impl AfterRestore {
                 self.cx.audit("restore", what, revision);
             }
             Err(error) => {
-                info!(topic = %topic.name, %error, "partitions that the restored metadata lacks are not added yet")
+                info!(
+                    topic = %topic.name, %error,
+                    "partitions that the restored metadata lacks are not added yet"
+                )
             }
         }
     }
 
-    /// Gives another id to the strays of topics in use that no election needs any more. They then never lead, and an operator can adopt or
-    /// delete them without touching the topic. Returns the topics for which this broker has records of partitions that etcd lacks. Waits for
-    /// the disks.
+    /// Gives another id to the strays of topics in use that no election needs any more. They then never lead,
+    /// and an operator can adopt or delete them without touching the topic. Returns the topics for which this
+    /// broker has records of partitions that etcd lacks. Waits for the disks.
     fn give_up_unused_strays(&self) -> BTreeSet<TopicId> {
         let strays = self.renamed_strays();
         // ORDER: the image is not older than the one for which these logs were renamed.
@@ -224,7 +232,9 @@ impl AfterRestore {
             } else if state.is_none() {
                 added.insert(id);
             } else if let Err(error) = self.cx.log_dirs.separate_from_topic(&stray) {
-                warn!(directory = %stray.directory.display(), %error, "a stray log keeps the id of its topic");
+                warn!(
+                    directory = %stray.directory.display(), %error, "a stray log keeps the id of its topic"
+                );
             }
         }
         added
@@ -236,7 +246,8 @@ impl AfterRestore {
         strays.filter_map(|stray| Some(((stray.topic_id?, stray.index?), stray))).collect()
     }
 
-    /// Whether a broker has records of a partition that `topic` lacks since a restore, or an election still has to show that.
+    /// Whether a broker has records of a partition that `topic` lacks since a restore, or an election still
+    /// has to show that.
     pub(crate) async fn is_being_restored(
         self: &Arc<Self>,
         image: &Arc<ClusterImage>,
@@ -264,10 +275,14 @@ impl AfterRestore {
 
         let problem = Message {
             fact: "the restored metadata lacks later changes",
-            consequence: &format!("safer values are used in place of {} ({named})", count(what.len(), "restored value")),
+            consequence: &format!(
+                "safer values are used in place of {} ({named})",
+                count(what.len(), "restored value")
+            ),
             repair: &format!(
-                "`ketcd meta restore --accept` lists all, and with --yes applies them. `ketcd meta restore FILE --replace` shows how the \
-                 metadata would come back from {source}, without the changes since then"
+                "`ketcd meta restore --accept` lists all, and with --yes applies them. `ketcd meta restore \
+                 FILE --replace` shows how the metadata would come back from {source}, without the changes \
+                 since then"
             ),
         }
         .of(ProblemKind::RestoredValuesHeld, what.len());
@@ -304,15 +319,16 @@ impl Waiting {
         let without_them = if topic.partition(*index).is_some() {
             "To go on without them, run `ketcd cluster elect --unclean`"
         } else {
-            "To go on without a broker, run `ketcd cluster drain BROKER --replicas` and `ketcd cluster unregister BROKER`"
+            "To go on without a broker, run `ketcd cluster drain BROKER --replicas` and `ketcd cluster \
+             unregister BROKER`"
         };
 
         let problem = Message {
             fact: "etcd was restored from a backup",
             consequence: &format!("{named} must wait until the logs are compared"),
             repair: &format!(
-                "{repair}. `ketcd meta restore DIR --replace` brings newer metadata back. {without_them}. That gives up the records that \
-                 no other broker has"
+                "{repair}. `ketcd meta restore DIR --replace` brings newer metadata back. {without_them}. \
+                 That gives up the records that no other broker has"
             ),
         }
         .of(ProblemKind::EtcdRolledBack, self.partitions.len());

@@ -1,4 +1,5 @@
-//! What brokers tell each other about their logs after a restore of etcd, as read-only entries of their configuration.
+//! What brokers tell each other about their logs after a restore of etcd, as read-only entries of their
+//! configuration.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -35,7 +36,8 @@ impl LogReports {
 
     /// What the brokers report about one partition.
     pub fn of(&self, image: &ClusterImage, partition: PartitionId) -> ComparedLogs {
-        // An earlier version does not list every log that has moved to it. If no log is found, it may have the only one.
+        // An earlier version does not list every log that has moved to it. If no log is found, it may have
+        // the only one.
         let is_found = self.logs.get(&partition).is_some_and(|logs| logs.values().any(|log| log.exists()));
         let is_sure = |broker| is_found || !self.of_earlier_versions.contains(broker);
         let sure = self.complete.iter().filter(|(broker, _)| is_sure(*broker));
@@ -59,8 +61,8 @@ impl LogReports {
 }
 
 impl AfterRestore {
-    /// Whether this broker has applied the restore in `image`, and renamed the logs that it does not assign here. Until then, a log may be
-    /// under neither of its names.
+    /// Whether this broker has applied the restore in `image`, and renamed the logs that it does not assign
+    /// here. Until then, a log may be under neither of its names.
     pub(super) fn has_set_logs_aside(&self, image: &ClusterImage) -> bool {
         *self.set_aside_after.lock() == Some(image.position().restore())
     }
@@ -108,7 +110,8 @@ impl AfterRestore {
         logs.filter_map(|(partition, log)| Some(restored_log(partition, log?))).collect()
     }
 
-    /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot be compared now.
+    /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot
+    /// be compared now.
     fn logs_of_replicas(&self, image: &Arc<ClusterImage>) -> BTreeMap<PartitionId, Option<ComparedLog>> {
         let log =
             |(id, index): PartitionId| settled_log(self.cx.partitions.topic_by_id(id)?.partition(index)?);

@@ -1,8 +1,9 @@
-//! Tracks partitions that have lost their leader, and decides when this broker sends ballots for them. Pure: images, times and outcomes in,
-//! ballots out.
+//! Tracks partitions that have lost their leader, and decides when this broker sends ballots for them. Pure:
+//! images, times and outcomes in, ballots out.
 //!
-//! Cost: for each image, only topics and partitions that it changed are examined. All partitions are examined when a broker registered,
-//! left or changed its flags, or when data was lost; the first ballots do not wait for that.
+//! Cost: for each image, only topics and partitions that it changed are examined. All partitions are examined
+//! when a broker registered, left or changed its flags, or when data was lost; the first ballots do not wait
+//! for that.
 
 #[cfg(test)]
 mod tests;
@@ -22,7 +23,8 @@ use crate::context::partitions::PartitionId;
 pub(super) const RANK_STEP: Duration = Duration::from_millis(400);
 /// Pause before a partition whose log is not recovered or not open yet is examined again.
 const NOT_READY_RETRY: Duration = Duration::from_millis(100);
-/// Pause after a ballot whose response was lost. The next ballot has the same compares, so that etcd accepts at most one of both.
+/// Pause after a ballot whose response was lost. The next ballot has the same compares, so that etcd accepts
+/// at most one of both.
 const UNKNOWN_RETRY: Duration = Duration::from_millis(200);
 /// Pause after a ballot that could not be sent to etcd.
 const NOT_SENT_RETRY: Duration = Duration::from_millis(500);
@@ -39,7 +41,8 @@ pub(super) struct LeaderlessPartitions {
     seen: Arc<ClusterImage>,
     me: Option<ReplicaEntry>,
     partitions: BTreeMap<PartitionId, Leaderless>,
-    /// The partitions that have a time for their next check, earliest first. So those for which this broker ranks first come first.
+    /// The partitions that have a time for their next check, earliest first. So those for which this broker
+    /// ranks first come first.
     due: BTreeSet<(Duration, PartitionId)>,
     /// The first topic that is not examined yet, and since when the examination is due.
     unexamined: Option<(TopicId, Duration)>,
@@ -155,8 +158,8 @@ impl LeaderlessPartitions {
         self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
-    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for the k ahead of it.
-    /// `can_serve`: whether the log of a partition is recovered and its directory works.
+    /// Returns the ballots to send now, by the image that was observed last; a candidate of rank k waits for
+    /// the k ahead of it. `can_serve`: whether the log of a partition is recovered and its directory works.
     pub fn ballots(
         &mut self,
         now: Duration,
@@ -176,7 +179,8 @@ impl LeaderlessPartitions {
                     continue;
                 };
 
-                // The comparison is not with `now`: with thousands of partitions, the candidates ahead need more time than the delay.
+                // The comparison is not with `now`: with thousands of partitions, the candidates ahead need
+                // more time than the delay.
                 let due_at = partition.since + rank_delay(ballot.rank);
                 if due_at > at {
                     self.check_at(id, Some(due_at));
@@ -202,7 +206,8 @@ impl LeaderlessPartitions {
         election::ballot(self.seen.at(topic, index), self.me?, rules)
     }
 
-    /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at different times.
+    /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at
+    /// different times.
     pub fn note_outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
         let id = (ballot.change.topic, ballot.change.partition);
         let Some(partition) = self.partitions.get_mut(&id) else { return };

@@ -106,7 +106,8 @@ fn first_candidate_sends_ballot_at_once_and_others_after_their_delay() {
     let mut campaign = Campaign::new();
     campaign.observe(&image(&[1, 2, 3], &topics), 0);
     campaign.observe(&image(&[2, 3], &topics), 1_000);
-    // Partition 0: rank 0. Partition 1: behind broker 3. Partition 2: its leader lives. Partition 3: no replica on this broker.
+    // Partition 0: rank 0. Partition 1: behind broker 3. Partition 2: its leader lives. Partition 3: no
+    // replica on this broker.
     assert_eq!((campaign.leaderless.count(), campaign.next()), (2, Some(1_000)));
     assert_eq!(campaign.sent(1_000), [0]);
     assert_eq!(campaign.sent(1_399), NONE);

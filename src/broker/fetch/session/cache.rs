@@ -1,9 +1,10 @@
 //! All fetch sessions of a broker, limited in number and in bytes (Kafka's `FetchSessionCache`).
 //!
-//! `max.incremental.fetch.session.cache.slots` limits the number. If a new session does not fit, sessions are removed that were not used
-//! for [`UNUSED_WHILE_FULL`], the longest unused first. A follower's session also replaces consumers' sessions that are in use. If the new
-//! session still does not fit, the client gets session id 0 and fetches without a session, which works and costs more. A session whose
-//! request is being served is in use.
+//! `max.incremental.fetch.session.cache.slots` limits the number. If a new session does not fit, sessions are
+//! removed that were not used for [`UNUSED_WHILE_FULL`], the longest unused first. A follower's session also
+//! replaces consumers' sessions that are in use. If the new session still does not fit, the client gets
+//! session id 0 and fetches without a session, which works and costs more. A session whose request is being
+//! served is in use.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -17,13 +18,15 @@ use tokio_util::sync::CancellationToken;
 use super::{FetchPartition, Session, SessionContext, SessionError, SessionFetch, SessionRequest};
 use crate::fetch::Fetches;
 
-/// A session that was not used for this time is removed (Kafka's `min.incremental.fetch.session.eviction.ms`).
+/// A session that was not used for this time is removed (Kafka's
+/// `min.incremental.fetch.session.eviction.ms`).
 pub const UNUSED: Duration = Duration::from_secs(120);
 /// As [`UNUSED`], while new sessions do not fit.
 pub const UNUSED_WHILE_FULL: Duration = Duration::from_secs(10);
 /// Interval of the search for unused sessions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// A consumer without a session asks for one in each fetch. After one has found no room, the others do not search for this long.
+/// A consumer without a session asks for one in each fetch. After one has found no room, the others do not
+/// search for this long.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
 /// A consumer's session may use this fraction of the memory for sessions: 1 / `CONSUMER_PART`.
 const CONSUMER_PART: usize = 4;
@@ -88,8 +91,8 @@ impl FetchSessions {
         self.slots.lock().size_bytes
     }
 
-    /// Finds or opens the session of a request. `wanted` and `forgotten` are as the request lists them; `now` is the
-    /// time since boot.
+    /// Finds or opens the session of a request. `wanted` and `forgotten` are as the request lists them; `now`
+    /// is the time since boot.
     pub fn begin(
         &self,
         request: SessionRequest,
@@ -180,7 +183,8 @@ impl FetchSessions {
 
         let old_bytes = session.size_bytes();
         forgotten.iter().for_each(|key| session.remove(key));
-        // They are marked as changed in the session, because the next request may arrive before this one has read them.
+        // They are marked as changed in the session, because the next request may arrive before this one has
+        // read them.
         session.watch.mark_all(wanted.iter().map(|partition| &partition.key));
         for partition in wanted {
             session.put(partition);

@@ -1,12 +1,13 @@
-//! Fetch sessions (KIP-227): a client names its partitions once and then only changes, and the broker returns only partitions with
-//! something new.
+//! Fetch sessions (KIP-227): a client names its partitions once and then only changes, and the broker returns
+//! only partitions with something new.
 //!
-//! For each partition, a session also stores where in which segment the last read ended, so that a sequential consumer needs no index
-//! look-up. [`cache`] limits the number and the size of sessions.
+//! For each partition, a session also stores where in which segment the last read ended, so that a sequential
+//! consumer needs no index look-up. [`cache`] limits the number and the size of sessions.
 //!
-//! A session is notified of changes of its partitions ([`FetchWaiter`]), so that the cost of a fetch depends on the number of changes and not
-//! on the number of partitions. The others are read from time to time ([`SessionFetch::to_read`]), for changes without a notification
-//! such as a log start that retention has moved.
+//! A session is notified of changes of its partitions ([`FetchWaiter`]), so that the cost of a fetch depends
+//! on the number of changes and not on the number of partitions. The others are read from time to time
+//! ([`SessionFetch::to_read`]), for changes without a notification such as a log start that retention has
+//! moved.
 
 pub mod cache;
 #[cfg(test)]
@@ -57,7 +58,8 @@ pub struct FetchPartition {
     pub sent: Option<(Offset, Offset)>,
 }
 
-/// Approximate memory for each partition: the partition, its entry in the table, and the spare capacity of both.
+/// Approximate memory for each partition: the partition, its entry in the table, and the spare capacity of
+/// both.
 const PARTITION_BYTES: usize = 3 * (size_of::<FetchPartition>() + size_of::<(PartitionKey, usize)>()) / 2;
 /// The most unchanged partitions that one fetch reads again. This bounds the cost of an idle session.
 pub(crate) const READ_AGAIN_MAX: usize = 1_000;
@@ -274,9 +276,9 @@ impl SessionFetch {
         Arc::clone(&self.session().watch)
     }
 
-    /// Returns the partitions that a fetch of the follower `reader`, or a consumer's, must read next: the ones that were named or changed,
-    /// and every `at_least_every` the others, at most [`READ_AGAIN_MAX`]. `None` if the session's next request has arrived: it reads them
-    /// instead.
+    /// Returns the partitions that a fetch of the follower `reader`, or a consumer's, must read next: the
+    /// ones that were named or changed, and every `at_least_every` the others, at most [`READ_AGAIN_MAX`].
+    /// `None` if the session's next request has arrived: it reads them instead.
     pub fn to_read(
         &self,
         reader: Option<ReplicaEntry>,
@@ -286,14 +288,15 @@ impl SessionFetch {
         Some(self.session_if_current()?.take_changed(reader, now, at_least_every))
     }
 
-    /// Whether the client has sent the next request of the session: the response to this one is then due immediately. That request wakes
-    /// all who wait for [`SessionFetch::watch`].
+    /// Whether the client has sent the next request of the session: the response to this one is then due
+    /// immediately. That request wakes all who wait for [`SessionFetch::watch`].
     pub fn is_superseded(&self) -> bool {
         self.session_if_current().is_none()
     }
 
-    /// Stores for each partition the offsets that the response to this request contains, and where its read ended. Returns `false` instead if the
-    /// next request has arrived: the client may ignore this response, so the next one must contain the offsets again.
+    /// Stores for each partition the offsets that the response to this request contains, and where its read
+    /// ended. Returns `false` instead if the next request has arrived: the client may ignore this response,
+    /// so the next one must contain the offsets again.
     pub fn note_sent<'a>(
         &self,
         partitions: impl IntoIterator<Item = (&'a PartitionKey, Option<(Offset, Offset)>, Option<ResumeAt>)>,

@@ -18,7 +18,8 @@ impl Writer {
             return Ok(0);
         }
 
-        // ORDER: etcd must have `last.backup` before `logs.lost` is removed, or backups from before the restore could count as later ones.
+        // ORDER: etcd must have `last.backup` before `logs.lost` is removed, or backups from before the
+        // restore could count as later ones.
         self.note_backup(image).await?;
         self.end_restore(image).await;
         self.write_metadata().await
@@ -32,12 +33,14 @@ impl Writer {
             return Ok(());
         }
 
-        // When a whole cluster stops, no other broker may get this entry. Their copies would then count as older than the bucket.
+        // When a whole cluster stops, no other broker may get this entry. Their copies would then count as
+        // older than the bucket.
         if image.brokers.get(&self.cx.id()).is_some_and(|me| me.stopping) {
             return Ok(());
         }
 
-        // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed from a snapshot.
+        // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed
+        // from a snapshot.
         self.storage.store.doubt_metadata();
         self.storage.store.check().await?;
 
@@ -49,7 +52,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Ends a restore from the bucket when all partitions have had a leader, so that it does not apply to a later restore of etcd.
+    /// Ends a restore from the bucket when all partitions have had a leader, so that it does not apply to a
+    /// later restore of etcd.
     async fn end_restore(&self, image: &ClusterImage) {
         if image.is_restored_from_bucket()
             && !image.partitions().any(|(topic, _, state)| image.is_from_backup(topic, state))

@@ -127,7 +127,8 @@ fn too_large(partitions: &[Arc<Partition>], max_bytes: u64) -> Option<Problem> {
     let problem = Message {
         fact: &format!("remote.storage.backup.topics has {named} with more than {max_bytes} bytes"),
         consequence: "a restore would lack the later records",
-        repair: "raise remote.storage.backup.max.bytes. Or lower the topic's segment.bytes, so that its next record lets it be compacted",
+        repair: "raise remote.storage.backup.max.bytes. Or lower the topic's segment.bytes, so that its next \
+             record lets it be compacted",
     }
     .of(ProblemKind::RemoteBackupIncomplete, partitions.len());
     Some(problem)
@@ -138,8 +139,9 @@ fn behind_backup(partition: &Partition) -> Problem {
         fact: &format!("{} has lost records that its backup in the bucket has", partition.name()),
         consequence: "that backup will be overwritten when the log has grown to the same length again",
         repair: &format!(
-            "stop its producers and the brokers, and run `ketcd meta restore URL --replace --take-over`. That appends the backup from \
-             offset {} on. The backup's records at offsets that the log has used again do not come back",
+            "stop its producers and the brokers, and run `ketcd meta restore URL --replace --take-over`. \
+             That appends the backup from offset {} on. The backup's records at offsets that the log has \
+             used again do not come back",
             partition.log().log_end_offset()
         ),
     }

@@ -1,5 +1,6 @@
-//! Keeps the backups in the bucket ([`ketcd_tier::backup`]). The controller writes the [metadata](etcd_keys), each coordinator its [`offsets`], and
-//! the leaders of some small topics their [`logs`]. Only changes cause calls to the store, and a renewal twice a day.
+//! Keeps the backups in the bucket ([`ketcd_tier::backup`]). The controller writes the [metadata](etcd_keys),
+//! each coordinator its [`offsets`], and the leaders of some small topics their [`logs`]. Only changes cause
+//! calls to the store, and a renewal twice a day.
 
 mod etcd_keys;
 mod logs;
@@ -27,7 +28,8 @@ use crate::context::health::LASTING;
 const PACE: Duration = Duration::from_secs(1);
 /// The pause after a backup, for each of its kilobytes: large ones upload at most 100 KB a second.
 const PAUSE_PER_KB: Duration = Duration::from_millis(10);
-/// All backups are written again after so many backup intervals, so that a rule that expires objects leaves the newest ones.
+/// All backups are written again after so many backup intervals, so that a rule that expires objects leaves
+/// the newest ones.
 const RENEWAL_INTERVALS: u32 = 720;
 /// Such a rule counts in days.
 const RENEWAL_MAX: Duration = Duration::from_hours(12);

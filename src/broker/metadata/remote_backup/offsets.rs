@@ -23,7 +23,8 @@ impl Writer {
             let Some(topic) = self.cx.partitions.topic(name) else { continue };
             for partition in topic.partitions().cloned().collect::<Vec<_>>() {
                 let Some((epoch, saved)) = self.offsets_in(image, &partition) else { continue };
-                // ORDER: until the bucket has the restored offsets, the backup of the metadata must have them.
+                // ORDER: until the bucket has the restored offsets, the backup of the metadata must have
+                // them.
                 self.write_offsets(image, &partition, epoch, &saved).await?;
                 self.remove_restored_offsets(image, &partition).await;
             }

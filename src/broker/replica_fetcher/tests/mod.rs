@@ -59,7 +59,8 @@ async fn follower_copies_all_bytes_and_the_high_watermark() {
     for index in 0..3 {
         equal(&first, &follower, index).await;
     }
-    // All in-sync replicas have the records, so the leader commits them. The follower gets the new high watermark with the next response.
+    // All in-sync replicas have the records, so the leader commits them. The follower gets the new high
+    // watermark with the next response.
     eventually("the leader's high watermark", async || first.partitions[0].log().high_watermark() == at(40))
         .await;
     lead(&first.partitions[0], 4, &["one more"]);

@@ -1,11 +1,13 @@
 //! One fetcher: it follows some partitions of one leader over one connection.
 //!
-//! It appends the records of each response and immediately fetches again: the leader acknowledges records when that fetch shows the
-//! new position. While nothing happens, one request waits at the leader. Changes (a new partition, a late append) go out immediately in a
-//! second request, which ends the wait of the first. The second one does not wait, and is not interrupted in turn: with two requests
-//! always under way, the leader would send all records twice and never see the follower catch up.
+//! It appends the records of each response and immediately fetches again: the leader acknowledges records
+//! when that fetch shows the new position. While nothing happens, one request waits at the leader. Changes (a
+//! new partition, a late append) go out immediately in a second request, which ends the wait of the first.
+//! The second one does not wait, and is not interrupted in turn: with two requests always under way, the
+//! leader would send all records twice and never see the follower catch up.
 //!
-//! This file has the connection and its requests; [`partitions`] has what is asked for each partition, and applies the responses.
+//! This file has the connection and its requests; [`partitions`] has what is asked for each partition, and
+//! applies the responses.
 
 mod deadlines;
 mod partitions;
@@ -40,9 +42,11 @@ use crate::context::partitions::PartitionId;
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
 /// Time limit for opening a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
-/// An idle leader gets at least this many fetches within `replica.lag.time.max.ms`, so that this replica counts as caught up.
+/// An idle leader gets at least this many fetches within `replica.lag.time.max.ms`, so that this replica
+/// counts as caught up.
 const QUIET_WAITS_IN_LAG: u32 = 6;
-/// Interval of checks for changes that no response shows, such as a log start that this broker's own retention moved.
+/// Interval of checks for changes that no response shows, such as a log start that this broker's own
+/// retention moved.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 
 /// Why fetching over a connection ended.
@@ -131,7 +135,8 @@ impl Worker {
         }
     }
 
-    /// `failures` counts the earlier connections that have failed in a row: only the first loss is worth a line for operators.
+    /// `failures` counts the earlier connections that have failed in a row: only the first loss is worth a
+    /// line for operators.
     fn log_end(&self, ended: &Ended, address: &str, failures: u32) {
         match ended {
             Ended::NotNeeded => {}
@@ -157,7 +162,8 @@ impl Worker {
         let cause = format!("the connection to broker {} fails ({cause})", self.leader);
         let failing_for = self.inbox.failures(self.kind).connection_failed(self.partitions.len(), cause);
 
-        // A TLS handshake needs large packets too. Probes find the other failures of new connections themselves.
+        // A TLS handshake needs large packets too. Probes find the other failures of new connections
+        // themselves.
         let is_timeout = matches!(
             ended,
             Ended::Silent | Ended::Lost(ClientError::ConnectTimeout { .. } | ClientError::Timeout { .. })
@@ -178,8 +184,8 @@ impl Worker {
         FIRST_PAUSE.saturating_mul(1 << doublings).min(self.shared.config.fetch_backoff)
     }
 
-    /// Waits. Returns early if the leader's address changes, if a partition starts a leader epoch (the leader is then alive), or if no
-    /// partition is left.
+    /// Waits. Returns early if the leader's address changes, if a partition starts a leader epoch (the leader
+    /// is then alive), or if no partition is left.
     async fn pause(&mut self, pause: Duration, address: &Arc<str>) {
         let until = tokio::time::Instant::now() + pause;
         loop {
@@ -301,10 +307,11 @@ impl Worker {
         }
     }
 
-    /// Returns how long the next request may wait at the leader. The wait doubles while there is nothing new, because each response costs
-    /// both brokers some work. Anything new ends the wait immediately.
+    /// Returns how long the next request may wait at the leader. The wait doubles while there is nothing new,
+    /// because each response costs both brokers some work. Anything new ends the wait immediately.
     ///
-    /// The first request of a session does not wait: partitions can be added only after the leader has assigned the session id.
+    /// The first request of a session does not wait: partitions can be added only after the leader has
+    /// assigned the session id.
     fn max_wait(&self) -> Duration {
         if self.session.is_new() {
             return Duration::ZERO;

@@ -1,6 +1,8 @@
-//! The partitions of a fetcher: their states, the positions that it sends for them, and the responses to those.
+//! The partitions of a fetcher: their states, the positions that it sends for them, and the responses to
+//! those.
 //!
-//! Partitions do not wait for each other: one that fails, or whose disk is slow, is left out until it can continue.
+//! Partitions do not wait for each other: one that fails, or whose disk is slow, is left out until it can
+//! continue.
 
 use std::time::Duration;
 
@@ -108,7 +110,8 @@ impl Worker {
         self.pass_on_if_due(key);
     }
 
-    /// A partition changes its worker only without a pending disk access. It leaves the session, so a late response is dropped.
+    /// A partition changes its worker only without a pending disk access. It leaves the session, so a late
+    /// response is dropped.
     fn pass_on_if_due(&mut self, key: PartitionId) {
         if let Some(FollowedPartition { followed, state: FetchState::New | FetchState::Ready, .. }) =
             self.partitions.get(&key)
@@ -156,7 +159,8 @@ impl Worker {
         }
     }
 
-    /// Marks the next few `unchecked` partitions as moved, so that their positions are read. After the last one it begins again.
+    /// Marks the next few `unchecked` partitions as moved, so that their positions are read. After the last
+    /// one it begins again.
     pub(super) fn check_next_positions(&mut self, unchecked: &mut Vec<PartitionId>) {
         if unchecked.is_empty() {
             unchecked.extend(self.partitions.keys());
@@ -179,8 +183,8 @@ impl Worker {
             self.remove_partition(key);
             return;
         };
-        // A partition that is offline must not report a position to the leader. It stays here: if it is back before its role is applied
-        // again, nothing would add it.
+        // A partition that is offline must not report a position to the leader. It stays here: if it is back
+        // before its role is applied again, nothing would add it.
         if partition.offline_state().is_some() {
             self.session.forget(key);
             if matches!(entry.state, FetchState::New | FetchState::Ready) {
@@ -212,7 +216,8 @@ impl Worker {
 
         let position = partition.position();
         let log = partition.log();
-        // Records that are not synced do not count as replicated, so the leader must not get their offsets (rule S5).
+        // Records that are not synced do not count as replicated, so the leader must not get their offsets
+        // (rule S5).
         if log.durable_end_offset() < position.offset {
             let synced = log.flush().map(|synced| synced.map_err(log_failure));
             self.begin_job(key, synced);
@@ -228,7 +233,8 @@ impl Worker {
             log_start_offset: log.log_start_offset().get(),
             max_bytes: self.shared.config.fetch_max_bytes,
             clean_end: log.end_of_clean_copy(entry.followed.epoch).get(),
-            // The high watermark is left out. No leader reads it, and each change would name the partition once more.
+            // The high watermark is left out. No leader reads it, and each change would name the partition
+            // once more.
             ..FetchPartition::default()
         };
         self.session.put(key, asked);
@@ -254,7 +260,8 @@ impl Worker {
         let Some(asked) = self.session.asked(key) else { return };
         let Some(entry) = self.partitions.get_mut(&key) else { return };
         let Some(partition) = entry.followed.partition.upgrade() else {
-            // If it stayed in the session, the leader would respond to every request immediately with an error.
+            // If it stayed in the session, the leader would respond to every request immediately with an
+            // error.
             self.remove_partition(key);
             return;
         };

@@ -35,8 +35,8 @@ impl Worker {
         self.jobs.push(Box::pin(async move { FinishedJob { key, followed, result: access.await } }));
     }
 
-    /// Waits briefly for pending disk accesses: most take less time than a request. The session leaves out the partitions that are still
-    /// busy.
+    /// Waits briefly for pending disk accesses: most take less time than a request. The session leaves out
+    /// the partitions that are still busy.
     pub(super) async fn wait_for_disks(&mut self) {
         if self.jobs.is_empty() {
             return;
@@ -78,7 +78,8 @@ impl Worker {
         }
     }
 
-    /// A response has every error, but leaves out a partition with nothing new. For an idle one, that may be the only sign of success.
+    /// A response has every error, but leaves out a partition with nothing new. For an idle one, that may be
+    /// the only sign of success.
     pub(super) fn finish_omitted_partitions(&mut self) {
         let failed = self.inbox.failures(self.kind).failed_partitions();
         for key in failed {
@@ -109,7 +110,8 @@ impl Worker {
 
         let is_final = matches!(failure, FetchFailure::CommittedDataMissing { .. });
         let repair = if is_final {
-            "copy this replica's directory to keep the records that the leader lacks, then restart this broker"
+            "copy this replica's directory to keep the records that the leader lacks, then restart \
+             this broker"
         } else {
             "see the problems of that broker. The fetch is tried again"
         };
@@ -124,9 +126,15 @@ impl Worker {
         }
 
         if failures == 1 && !failure.is_expected() {
-            warn!(partition = %name, leader = %self.leader, %epoch, error = %failure, "partition cannot be fetched: trying again");
+            warn!(
+                partition = %name, leader = %self.leader, %epoch, error = %failure,
+                "partition cannot be fetched: trying again"
+            );
         } else {
-            debug!(partition = %name, leader = %self.leader, %epoch, failures, error = %failure, "partition cannot be fetched");
+            debug!(
+                partition = %name, leader = %self.leader, %epoch, failures, error = %failure,
+                "partition cannot be fetched"
+            );
         }
         self.pause_partition(key, tokio::time::Instant::now() + self.backoff(failures));
     }

@@ -44,8 +44,9 @@ fn of_directory(directory: &DirectoryInfo) -> Option<Problem> {
         DirectoryInfo { full: true, .. } => Message {
             fact: &format!("log directory {path} is full"),
             consequence: "it takes no records",
-            repair: "if other brokers have room, run `ketcd cluster rebalance`. Otherwise grow the disk, shorten the retention of topics, or \
-                     delete records with `ketcd topic trim`, which frees only whole segments",
+            repair: "if other brokers have room, run `ketcd cluster rebalance`. Otherwise grow the disk, \
+                shorten the retention of topics, or delete records with `ketcd topic trim`, which frees only \
+                whole segments",
         }
         .of(ProblemKind::LogDirectoryFull, 1),
         _ => return None,

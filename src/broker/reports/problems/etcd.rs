@@ -48,7 +48,8 @@ impl Reports {
         options
     }
 
-    /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator accepts that.
+    /// Number of replicas on this broker that have newer leader epochs than etcd, and wait until an operator
+    /// accepts that.
     pub fn rolled_back_replicas(&self) -> usize {
         let image = self.cx.image();
         self.troubled().iter().filter(|partition| is_newer_than_etcd(&image, partition)).count()
@@ -74,8 +75,8 @@ fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
     let kind = if session.outage.is_some() { ProblemKind::EtcdUnreachable } else { ProblemKind::Fenced };
     Message {
         fact: "this broker refuses the metadata in etcd",
-        consequence: "fetch and produce with acks=all go on while the in-sync replicas run, unless other brokers take over. \
-                      Changes and failovers wait",
+        consequence: "fetch and produce with acks=all go on while the in-sync replicas run, unless other \
+            brokers take over. Changes and failovers wait",
         repair: &format!("{why}. `ketcd meta restore` needs these options: `{restore_options}`"),
     }
     .of(kind, 1)
@@ -84,16 +85,18 @@ fn refused_state(session: &SessionState, restore_options: &str) -> Problem {
 fn unreachable(session: &SessionState, outage: Duration) -> Problem {
     let why = session.why.as_deref().unwrap_or("no response");
     let mut fact = format!("etcd is unreachable for {} s ({why})", outage.as_secs());
-    let mut consequence = "produce and fetch go on while the in-sync replicas run. Changes and failovers wait until etcd is back";
+    let mut consequence = "produce and fetch go on while the in-sync replicas run. Changes and failovers \
+        wait until etcd is back";
     if session.fenced {
         fact += ", longer than this broker's lease";
-        consequence = "brokers that reach etcd take over. If none does, fetch and produce go on while the in-sync \
-                       replicas run. With etcd.outage.acks1=reject, writes with acks=0 or 1 to replicated partitions fail. \
-                       Changes and failovers wait until etcd is back";
+        consequence = "brokers that reach etcd take over. If none does, fetch and produce go on while the \
+            in-sync replicas run. With etcd.outage.acks1=reject, writes with acks=0 or 1 to replicated \
+            partitions fail. Changes and failovers wait until etcd is back";
     }
 
-    let repair = "do not restart brokers. Check etcd and this broker's link to it: `etcdctl endpoint status --cluster`. If etcd refuses the login or a \
-                  permission, correct etcd.password or the role of etcd.user. Do that for all brokers at the same time";
+    let repair = "do not restart brokers. Check etcd and this broker's link to it: `etcdctl endpoint status \
+        --cluster`. If etcd refuses the login or a permission, correct etcd.password or the role of \
+        etcd.user. Do that for all brokers at the same time";
     Message { fact: &fact, consequence, repair }.of(ProblemKind::EtcdUnreachable, 1)
 }
 
@@ -117,8 +120,8 @@ fn fenced(session: &SessionState, database: &EtcdDatabase) -> Problem {
 fn full_database(database: &EtcdDatabase) -> Option<Problem> {
     let size = database.size_bytes;
     let repair = format!(
-        "raise --quota-backend-bytes. Or run `etcdctl compact {} --physical`, and `etcdctl defrag` for each member. Take the leader \
-         last, after etcdctl move-leader",
+        "raise --quota-backend-bytes. Or run `etcdctl compact {} --physical`, and `etcdctl defrag` for each \
+         member. Take the leader last, after etcdctl move-leader",
         database.revision
     );
 
@@ -167,7 +170,8 @@ pub(super) fn outdated_endpoints(endpoints: &[String]) -> Option<Problem> {
     let warning = Message {
         fact: &format!("etcd.endpoints has {}, where etcd no longer has a member", endpoints.join(" and ")),
         consequence: "this broker neither uses nor checks the new member",
-        repair: "put the addresses of `etcdctl member list` into etcd.endpoints, and restart the brokers one by one",
+        repair: "put the addresses of `etcdctl member list` into etcd.endpoints, and restart the brokers \
+            one by one",
     }
     .of(ProblemKind::EtcdEndpointsOutdated, endpoints.len());
     Some(warning)
@@ -252,8 +256,8 @@ pub(super) fn refusals(database: &EtcdDatabase) -> impl Iterator<Item = Problem>
     let status = database.status_refusal.as_ref().map(|why| {
         Message {
             fact: &format!("etcd does not show the broker its status ({why})"),
-            consequence: "a restore of etcd from its snapshot may go unnoticed. No warning shows a database that is nearly full, or a \
-                          member that is behind",
+            consequence: "a restore of etcd from its snapshot may go unnoticed. No warning shows a database \
+                that is nearly full, or a member that is behind",
             repair: &format!("{GRANT}. Or upgrade etcd to 3.7"),
         }
         .of(ProblemKind::EtcdStatusRefused, 1)

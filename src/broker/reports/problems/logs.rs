@@ -28,11 +28,12 @@ impl Reports {
         let used = words::bytes(bytes as u64);
         let memory = words::bytes(memory as u64);
         let warning = Message {
-        fact: &format!("{states} states of idempotent producers take {used} of {memory} of memory"),
-        consequence: "the memory runs out if producers keep starting faster than they expire",
-        repair: "make applications reuse their producers, or run `ketcd config set producer.id.expiration.ms=1h`",
-    }
-    .of(ProblemKind::ProducersMany, 1);
+            fact: &format!("{states} states of idempotent producers take {used} of {memory} of memory"),
+            consequence: "the memory runs out if producers keep starting faster than they expire",
+            repair: "make applications reuse their producers, or run `ketcd config set \
+            producer.id.expiration.ms=1h`",
+        }
+        .of(ProblemKind::ProducersMany, 1);
         Some(warning)
     }
 
@@ -75,8 +76,10 @@ impl Reports {
 
         let problem = Message {
             fact: &format!("it was not stopped cleanly, and has {logs} left to recover"),
-            consequence: "such a replica neither serves clients nor follows its leader, and leaderships return only after the last one",
-            repair: "wait, and do not restart this broker or stop another. If the number does not fall, check the disk",
+            consequence: "such a replica neither serves clients nor follows its leader, and leaderships \
+                return only after the last one",
+            repair: "wait, and do not restart this broker or stop another. If the number does not fall, \
+                check the disk",
         }
         .of(ProblemKind::LogsRecovering, remaining.len());
         Some(problem)
@@ -87,8 +90,9 @@ impl Reports {
         let (_, first) = holes.first()?;
         let partitions = list_ranges(&holes, |hole| describe_hole(&hole.offsets))?;
 
-        let mut repair = "if no other replica has the records, check the owner and the mode of the files, and lower local.retention.ms if the \
-                          topic is tiered. If the damage stays, `ketcd cluster accept-loss` gives these records up"
+        let mut repair = "if no other replica has the records, check the owner and the mode of the files, \
+            and lower local.retention.ms if the topic is tiered. If the damage stays, `ketcd cluster \
+            accept-loss` gives these records up"
             .to_owned();
         if let Some(advice) = holes.iter().find_map(|(name, _)| self.advice_to_add_replica(name)) {
             repair = format!("{advice}. Otherwise, {repair}");
@@ -96,8 +100,8 @@ impl Reports {
 
         let problem = Message {
             fact: &format!("records of {partitions} are damaged: {}", first.reason),
-            consequence: "consumers of this replica stop there. If another replica has the records, this one fetches them again, \
-                          but only when writes with acks=all do not need it",
+            consequence: "consumers of this replica stop there. If another replica has the records, this one \
+                fetches them again, but only when writes with acks=all do not need it",
             repair: &repair,
         }
         .of(ProblemKind::DamagedRecords, partitions_of(&holes));
@@ -111,13 +115,14 @@ impl Reports {
         let state = topic.partition(name.partition)?;
         let min_insync_replicas = self.cx.election_rules(&image, topic).min_insync_replicas;
 
-        // A replica that is being added does not count yet: it never catches up with a leader that is damaged too.
+        // A replica that is being added does not count yet: it never catches up with a leader that is damaged
+        // too.
         let replicas = state.replicas.len().saturating_sub(state.adding.len());
         (2..=min_insync_replicas).contains(&replicas).then(|| {
             format!(
-                "the repair of {name} waits, because writes need all of its replicas: add a replica with `ketcd topic reassign {} \
-                 --replication-factor {}`. If there is no broker for it, or the leader is damaged too, lower min.insync.replicas to {} until \
-                 the repair has ended",
+                "the repair of {name} waits, because writes need all of its replicas: add a replica with \
+                 `ketcd topic reassign {} --replication-factor {}`. If there is no broker for it, or the \
+                 leader is damaged too, lower min.insync.replicas to {} until the repair has ended",
                 name.topic,
                 min_insync_replicas.saturating_add(1),
                 replicas - 1
@@ -227,7 +232,10 @@ fn lost_logs(gone: &[(TopicPartition, Range<i64>)]) -> Option<Problem> {
     let problem = Message {
         fact: &format!("this broker has found no log for {partitions}, and no other replica has one"),
         consequence: "any records that were there are lost",
-        repair: &format!("{LOOK_FOR_LOGS}. Then produce the records again from their source, except those that a tiered topic still has. {ACCEPT}"),
+        repair: &format!(
+            "{LOOK_FOR_LOGS}. Then produce the records again from their source, except those that a tiered \
+             topic still has. {ACCEPT}"
+        ),
     }
     .of(ProblemKind::LostLogs, gone.len());
     Some(problem)
@@ -238,10 +246,15 @@ fn stray_logs(strays: &[Stray]) -> Option<Problem> {
     let size = words::bytes(strays.iter().map(|stray| stray.size_bytes).sum());
 
     let problem = Message {
-        fact: &format!("this broker has {logs} of {size}. A stray is a log whose topic is missing in etcd, or that has records which the elected leader lacks"),
-        consequence: "the broker keeps it but does not serve it. After a restore, no topic of its name is auto-created",
-        repair: "`ketcd topic strays` shows how to adopt or delete it. If a restore has left a file ketcd-metadata.REVISION in the first \
-                 log directory, `ketcd meta restore FILE --replace` undoes that restore",
+        fact: &format!(
+            "this broker has {logs} of {size}. A stray is a log whose topic is missing in etcd, or that has \
+             records which the elected leader lacks"
+        ),
+        consequence: "the broker keeps it but does not serve it. After a restore, no topic of its name is \
+             auto-created",
+        repair: "`ketcd topic strays` shows how to adopt or delete it. If a restore has left a file \
+            ketcd-metadata.REVISION in the first log directory, `ketcd meta restore FILE --replace` undoes \
+            that restore",
     }
     .of(ProblemKind::StrayLogs, strays.len());
     Some(problem)

@@ -1,10 +1,12 @@
 //! Problems of this broker that an operator should know and solve. They are collected on request.
 //!
-//! `/readyz?verbose` and the metrics `ketcd_problems` and `ketcd_warnings` show them. `ketcd cluster health` reads them from every broker,
-//! in the reports [`PROBLEMS`](ketcd_client::reports::PROBLEMS) and [`WARNINGS`](ketcd_client::reports::WARNINGS).
+//! `/readyz?verbose` and the metrics `ketcd_problems` and `ketcd_warnings` show them. `ketcd cluster health`
+//! reads them from every broker, in the reports [`PROBLEMS`](ketcd_client::reports::PROBLEMS) and
+//! [`WARNINGS`](ketcd_client::reports::WARNINGS).
 //!
-//! To add one, add a [`ProblemKind`] and a function that [`Reports::problems`] or [`Reports::warnings`] calls. It may read a disk, but must
-//! not use the network: what a task finds there, it keeps with [`Health::set`](crate::context::health::Health::set).
+//! To add one, add a [`ProblemKind`] and a function that [`Reports::problems`] or [`Reports::warnings`]
+//! calls. It may read a disk, but must not use the network: what a task finds there, it keeps with
+//! [`Health::set`](crate::context::health::Health::set).
 
 mod disks;
 mod etcd;
@@ -22,7 +24,8 @@ use super::Reports;
 use crate::admin::leaving::is_leaving;
 
 impl Reports {
-    /// Returns the problems that make the cluster unhealthy. May wait for a disk. Cost: only partitions with a problem are visited.
+    /// Returns the problems that make the cluster unhealthy. May wait for a disk. Cost: only partitions with
+    /// a problem are visited.
     pub fn problems(&self) -> Vec<Problem> {
         let mut problems: Vec<_> = self.of_etcd().collect();
         problems.extend(disks::of_directories(&self.cx.log_dirs.directories()));
@@ -35,7 +38,8 @@ impl Reports {
         problems
     }
 
-    /// Returns the problems that are not yet failures. Cost: the topics that have changed since the last call, and those with a warning.
+    /// Returns the problems that are not yet failures. Cost: the topics that have changed since the last
+    /// call, and those with a warning.
     pub fn warnings(&self) -> Vec<Problem> {
         let database = self.cx.metadata.etcd_database();
 
@@ -64,8 +68,8 @@ impl Reports {
             fact: "it is drained of leaderships, so it only follows",
             consequence: "the other brokers lead its partitions",
             repair: &format!(
-                "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`. If the broker's file has \
-                 ketcd.draining or ketcd.leaving, first remove that and restart it"
+                "after the maintenance, run `ketcd cluster drain {id} --undo` and `ketcd cluster elect`. If \
+                 the broker's file has ketcd.draining or ketcd.leaving, first remove that and restart it"
             ),
         }
         .of(ProblemKind::LeadershipsDrained, 1);
@@ -89,7 +93,8 @@ impl Reports {
             fact: "it is drained",
             consequence: "it takes no replicas",
             repair: &format!(
-                "stop it permanently{when}. To use it again, run `ketcd cluster drain {id} --undo` and `ketcd cluster rebalance`"
+                "stop it permanently{when}. To use it again, run `ketcd cluster drain {id} --undo` and \
+                 `ketcd cluster rebalance`"
             ),
         }
         .of(ProblemKind::Drained, 1);

@@ -14,9 +14,12 @@ impl Reports {
         let partitions = count_with_first(count, "partition", first);
 
         let problem = Message {
-            fact: &format!("replicas of {partitions} share a zone (broker.rack) although another zone has none"),
+            fact: &format!(
+                "replicas of {partitions} share a zone (broker.rack) although another zone has none"
+            ),
             consequence: "the failure of one zone can stop writes",
-            repair: "run `ketcd cluster rebalance`. Replicas that the controller has moved off an offline broker return by themselves",
+            repair: "run `ketcd cluster rebalance`. Replicas that the controller has moved off an offline \
+                broker return by themselves",
         }
         .of(ProblemKind::ReplicasShareRack, count);
         Some(problem)

@@ -1,4 +1,5 @@
-//! Problems of replication: broken links, and followers that cannot fetch or are slow, as they see it and as their leaders do.
+//! Problems of replication: broken links, and followers that cannot fetch or are slow, as they see it and as
+//! their leaders do.
 
 use std::collections::BTreeSet;
 
@@ -29,7 +30,8 @@ impl Reports {
                 LinkState::Up => {}
                 LinkState::Broken => broken.push(format!("broker {me} cannot reach broker {id} ({cause})")),
                 LinkState::Recovering => broken.push(format!(
-                    "broker {me} cannot reach broker {id} reliably ({cause}); the link is back, and must work for {:?}",
+                    "broker {me} cannot reach broker {id} reliably ({cause}); the link is back, and must \
+                     work for {:?}",
                     link.pause()
                 )),
             }
@@ -41,8 +43,8 @@ impl Reports {
         let problem = Message {
             fact: &broken.join("; "),
             consequence: "replicas on such a link leave the ISR",
-            repair: "if a login or a TLS handshake fails, correct sasl.jaas.config or the certificates. Otherwise check firewalls, network \
-                     policies, proxies and the MTU between the brokers",
+            repair: "if a login or a TLS handshake fails, correct sasl.jaas.config or the certificates. \
+                Otherwise check firewalls, network policies, proxies and the MTU between the brokers",
         }
         .of(ProblemKind::BrokersUnreachable, broken.len());
         Some(problem)
@@ -58,8 +60,9 @@ impl Reports {
             fact: &format!("it leads {led} and reaches too few of the replicas"),
             consequence: "writes with acks=all fail",
             repair: &format!(
-                "repair its links. If the other brokers reach each other, you can run `ketcd cluster drain {}` instead. A drain or a stop \
-                 gives up the records that only this broker has taken with acks=0 or 1",
+                "repair its links. If the other brokers reach each other, you can run `ketcd cluster drain \
+                 {}` instead. A drain or a stop gives up the records that only this broker has taken with \
+                 acks=0 or 1",
                 self.cx.id()
             ),
         }
@@ -118,7 +121,8 @@ impl Reports {
                 LASTING.as_secs(),
                 followers.join(" and ")
             ),
-            consequence: "they wait until the follower fetches, or leaves the ISR after replica.lag.time.max.ms. Leaving needs etcd",
+            consequence: "they wait until the follower fetches, or leaves the ISR after \
+                replica.lag.time.max.ms. Leaving needs etcd",
             repair: "check the follower's problems, and its network to this broker",
         }
         .of(ProblemKind::FollowersStalled, waiting.len());

@@ -19,7 +19,10 @@ use super::connection::ServerArgs;
 use crate::prelude::*;
 
 #[derive(Debug, clap::Args)]
-#[command(group = clap::ArgGroup::new("action").required(true), group = clap::ArgGroup::new("change").multiple(true).conflicts_with("describe"))]
+#[command(
+    group = clap::ArgGroup::new("action").required(true),
+    group = clap::ArgGroup::new("change").multiple(true).conflicts_with("describe")
+)]
 pub struct ConfigsArgs {
     /// Change values
     #[arg(long, group = "action", requires = "change")]

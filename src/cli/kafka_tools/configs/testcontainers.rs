@@ -10,12 +10,14 @@ use crate::client::security::ClientSecurityArgs;
 use crate::kafka_tools::connection::API_TIMEOUT;
 use crate::prelude::*;
 
-/// `/etc/confluent/docker/launch` puts the address of each listener into a file here, which the broker follows.
+/// `/etc/confluent/docker/launch` puts the address of each listener into a file here, which the broker
+/// follows.
 const ADVERTISED: &str = "/tmp/advertised";
 /// The module for Rust waits for this line after it has changed the addresses.
 const AWAITED_LINE: &str = "Checking need to trigger auto leader balancing";
 
-/// The module for Node creates its user with `--zookeeper`. The broker of this container takes the place of that.
+/// The module for Node creates its user with `--zookeeper`. The broker of this container takes the place of
+/// that.
 pub fn replace_zookeeper(arguments: &mut [OsString]) {
     let listener =
         std::env::var("KAFKA_INTER_BROKER_LISTENER_NAME").unwrap_or_else(|_| "PLAINTEXT".to_owned());

@@ -47,7 +47,8 @@ impl BucketArgs {
     }
 }
 
-/// The store id that the bucket has now. The backup has an earlier one if the brokers of a take-over have not run yet.
+/// The store id that the bucket has now. The backup has an earlier one if the brokers of a take-over have not
+/// run yet.
 pub async fn store_id(store: &Store, cluster_id: &str) -> Outcome<String> {
     let own =
         store.markers().await.map_err(failed)?.into_iter().find(|marker| marker.cluster_id == cluster_id);
@@ -55,7 +56,8 @@ pub async fn store_id(store: &Store, cluster_id: &str) -> Outcome<String> {
     Ok(own.ok_or_else(missing)?.store_id)
 }
 
-/// Makes `marker` the cluster's only one. Brokers with another store id then stop changing the bucket (rule R7).
+/// Makes `marker` the cluster's only one. Brokers with another store id then stop changing the bucket
+/// (rule R7).
 pub async fn take_over(store: &Store, marker: &Marker) -> Outcome {
     let mut earlier = store.markers().await.map_err(failed)?;
     earlier.retain(|other| other.cluster_id == marker.cluster_id);
@@ -64,7 +66,8 @@ pub async fn take_over(store: &Store, marker: &Marker) -> Outcome {
     store.delete(&mut earlier.iter().map(Marker::name).collect()).await.map_err(failed)
 }
 
-/// Makes consumers skip the missing records of the partitions in these `folders`, after the take-over with `marker`.
+/// Makes consumers skip the missing records of the partitions in these `folders`, after the take-over with
+/// `marker`.
 pub async fn give_up_missing(store: &Store, marker: &Marker, folders: &[String]) -> Outcome {
     // The operator has chosen among all backups.
     let last_backup = Version { restore_generation: u32::MAX, ..Version::default() };

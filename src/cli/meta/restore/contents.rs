@@ -88,7 +88,8 @@ impl Contents {
             .collect()
     }
 
-    /// Records may have been copied after the backup of the metadata, also by a cluster that was restored from it.
+    /// Records may have been copied after the backup of the metadata, also by a cluster that was restored
+    /// from it.
     fn raise_leader_epochs(&mut self) {
         for (&(topic, index), copied) in &self.partitions {
             if let Some(leader_epoch) = copied.leader_epoch

@@ -43,17 +43,20 @@ Examples:
   # After the loss of etcd and all disks, from the bucket of tiered storage:
   ketcd meta restore s3://bucket/prod --etcd http://etcd-0:2379 --cluster prod --take-over --yes
 
-Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the logs of each partition, and the one \
-with the newest leader epoch, then the longest, leads. --yes confirms only the changes that are printed. If a broker has seen a longer \
-retention or fewer permissions, those apply until --accept confirms the restored ones.")]
+Name the directories or files of all brokers: the newest copy is used. Afterwards, the brokers compare the \
+logs of each partition, and the one with the newest leader epoch, then the longest, leads. --yes confirms \
+only the changes that are printed. If a broker has seen a longer retention or fewer permissions, those apply \
+until --accept confirms the restored ones.")]
 pub struct RestoreArgs {
-    /// What to restore from: backup files, folders of backups, the first log directory of each broker, or the remote.storage.url of the cluster
+    /// What to restore from: backup files, folders of backups, the first log directory of each broker, or the
+    /// remote.storage.url of the cluster
     #[arg(value_name = "FILE|DIR|URL", required_unless_present = "accept")]
     from: Vec<PathBuf>,
     /// Replace the metadata if the etcd has the cluster already; brokers may run
     #[arg(long)]
     replace: bool,
-    /// Continue with the metadata that is in etcd, although brokers have seen later changes; also confirms the restored values that brokers hold back
+    /// Continue with the metadata that is in etcd, although brokers have seen later changes; also confirms
+    /// the restored values that brokers hold back
     #[arg(long, conflicts_with_all = ["from", "replace"])]
     accept: bool,
     /// Write it into the etcd; without this option, the changes are only printed
@@ -207,7 +210,8 @@ async fn check_default_name(stored: &StoredCluster, cluster_id: &str, args: &Res
 
     if args.etcd.endpoints.is_some() && args.data.is_none() {
         message!(
-            "warning: without --cluster NAME, this restores the cluster \"{DEV_CLUSTER}\". Brokers read only that of their cluster.name."
+            "warning: without --cluster NAME, this restores the cluster \"{DEV_CLUSTER}\". Brokers read only \
+             that of their cluster.name."
         );
     }
     Ok(())
@@ -275,10 +279,13 @@ fn newest(from: &[PathBuf]) -> Outcome<(Backup, PathBuf)> {
 
     let Some((backup, path)) = newest else { return Err(Error::invalid("name a backup")) };
     if last_taken_ms.saturating_sub(backup.taken_ms) > SAME_TIME_MS {
-        return Err(Error::failure("the backup with the highest revision is not the last one: etcd went back to an older state in between")
-            .at(path.display())
-            .help("name only backups from after that, or only from before")
-            .help("if a clock was wrong instead, name only this backup"));
+        return Err(Error::failure(
+            "the backup with the highest revision is not the last one: etcd went back to an older state in \
+             between",
+        )
+        .at(path.display())
+        .help("name only backups from after that, or only from before")
+        .help("if a clock was wrong instead, name only this backup"));
     }
     Ok((backup, path))
 }

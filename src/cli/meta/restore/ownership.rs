@@ -1,4 +1,5 @@
-//! Decides whether a restored cluster may change the bucket of tiered storage. Two clusters that both do so delete each other's records.
+//! Decides whether a restored cluster may change the bucket of tiered storage. Two clusters that both do so
+//! delete each other's records.
 
 use ketcd_metadata::backup::Backup;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
@@ -13,7 +14,8 @@ pub struct OwnershipArgs {
     /// With tiered storage: the restored cluster only reads the bucket, so the original one may still run
     #[arg(long, conflicts_with_all = ["take_over", "accept"])]
     pub rehearse: bool,
-    /// With tiered storage: the restored cluster replaces the original one, and writes and deletes in the bucket
+    /// With tiered storage: the restored cluster replaces the original one, and writes and deletes in the
+    /// bucket
     #[arg(long, conflicts_with = "accept")]
     pub take_over: bool,
 }

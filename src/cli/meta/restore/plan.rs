@@ -1,4 +1,5 @@
-//! What `ketcd meta restore` does. It is decided from one read of etcd, so that --yes confirms just what is printed (rule E16).
+//! What `ketcd meta restore` does. It is decided from one read of etcd, so that --yes confirms just what is
+//! printed (rule E16).
 
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::backup::Backup;
@@ -14,9 +15,11 @@ use super::{RestoreArgs, Source, bucket};
 use crate::prelude::*;
 
 /// What the brokers do about changes that only they have seen.
-const BROKERS_COMPARE: &str = "If a broker has seen a longer retention or fewer permissions, those stay in force, and ketcd cluster health says so.";
+const BROKERS_COMPARE: &str = "If a broker has seen a longer retention or fewer permissions, those stay in \
+    force, and ketcd cluster health says so.";
 
-const BUCKET_NOT_COMPARED: &str = "If the brokers' disks went back too, an older retention can delete records in the bucket: run ketcd meta restore URL --replace --take-over instead.";
+const BUCKET_NOT_COMPARED: &str = "If the brokers' disks went back too, an older retention can delete \
+    records in the bucket: run ketcd meta restore URL --replace --take-over instead.";
 
 pub(super) struct RestorePlan {
     present: TargetState,
@@ -60,7 +63,8 @@ impl RestorePlan {
             }
             Action::AcceptEtcd => {
                 message!(
-                    "This accepts the metadata that the etcd has. If that metadata lacks a topic, the brokers keep its logs as strays. {BROKERS_COMPARE}"
+                    "This accepts the metadata that the etcd has. If that metadata lacks a topic, the \
+                     brokers keep its logs as strays. {BROKERS_COMPARE}"
                 );
                 if self.present.image.store_id().is_some() {
                     message!("{BUCKET_NOT_COMPARED}");
@@ -91,7 +95,8 @@ impl RestorePlan {
                 copy::accept(stored, &self.present).await.map_err(failed)?;
                 let cluster_id = &self.present.image.cluster_id;
                 message!(
-                    "cluster {cluster_id} goes on with the metadata under {}. Start the brokers that are not running.",
+                    "cluster {cluster_id} goes on with the metadata under {}. Start the brokers that are not \
+                     running.",
                     args.place()
                 );
             }
@@ -149,7 +154,8 @@ async fn write(source: Source, stored: &StoredCluster, present: &TargetState, ar
 fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
     if present.image.cluster_id.is_empty() {
         message!(
-            "This etcd does not have the cluster, so there is nothing to compare the backup with. If the backup lacks a topic, the brokers keep its logs as strays. {BROKERS_COMPARE}"
+            "This etcd does not have the cluster, so there is nothing to compare the backup with. If the \
+             backup lacks a topic, the brokers keep its logs as strays. {BROKERS_COMPARE}"
         );
         message!(
             "The metadata goes under {}. --cluster must be the cluster.name of the brokers.",
@@ -179,7 +185,8 @@ fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
 /// Even a restore that changes no setting can stop partitions that are served now.
 fn print_waits(restored: &ClusterImage) {
     message!(
-        "After a restore, all leaders are elected again. While a broker is offline, some partitions wait for it."
+        "After a restore, all leaders are elected again. While a broker is offline, some partitions wait \
+         for it."
     );
     if restored.store_id().is_some() {
         message!("Tiered partitions serve no client until the object store responds.");

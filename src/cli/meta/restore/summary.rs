@@ -13,14 +13,17 @@ use super::plan::print_list;
 use crate::prelude::*;
 
 const ALWAYS_LOST: [&str; 5] = [
-    "the brokers' configuration: start them with the same log.retention.* as before, or a shorter retention deletes records",
+    "the brokers' configuration: start them with the same log.retention.* as before, or a shorter retention \
+     deletes records",
     "changes of the metadata, of offsets and of remote.storage.backup.topics after their last backup",
     "the records after the copied ones; new records get their offsets",
     "the atomicity of the last transactions: each partition ends at another time, which may be inside of one",
-    "open transactions, the members of groups, and what share groups have acknowledged after their start offsets",
+    "open transactions, the members of groups, and what share groups have acknowledged after their start \
+     offsets",
 ];
 
-const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those stay instead. A group that has read other records than the bucket has skips those there: move it back with ketcd group seek.";
+const OFFSETS_ON_DISKS: &str = "If brokers still have a group's offsets, those stay instead. A group that \
+    has read other records than the bucket has skips those there: move it back with ketcd group seek.";
 
 pub fn print(contents: &Contents) {
     print_list("Comes back:", restored(contents).iter());
@@ -107,10 +110,16 @@ fn missing(Contents { image, partitions, .. }: &Contents) -> Vec<String> {
         let is_outdated = copied.offsets.end < state.tier_offsets_in(generation).copied_end.get();
         if copied.unlisted_remote_segments > 0 {
             let remote_segments = count(copied.unlisted_remote_segments, "later remote segment");
-            lines.push(format!("{name}: a manifest for {remote_segments}; unless their upload has just ended, bring the newest manifest back first"));
+            lines.push(format!(
+                "{name}: a manifest for {remote_segments}; unless their upload has just ended, bring the \
+                 newest manifest back first"
+            ));
         } else if is_outdated && matches!(copied.manifest, ManifestState::Intact) {
             let end = copied.offsets.end;
-            lines.push(format!("{name}: offsets from {end} on, and their manifest; if the bucket is a copy, complete that first"));
+            lines.push(format!(
+                "{name}: offsets from {end} on, and their manifest; if the bucket is a copy, complete that \
+                 first"
+            ));
         }
 
         let had_manifest = state.manifest_in == Some(generation);

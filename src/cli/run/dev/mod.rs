@@ -38,16 +38,18 @@ Examples:
   ketcd dev --tls --sasl --data /tmp/k --set log.retention.hours=1
   ketcd dev --nodes 3 --topic orders -- pytest
 
-With COMMAND, -o json or --exit-with-stdin, KAFKA_* variables do not configure the broker, and a --topic that cannot be created \
-fails the start.")]
+With COMMAND, -o json or --exit-with-stdin, KAFKA_* variables do not configure the broker, and a --topic \
+that cannot be created fails the start.")]
 pub struct DevArgs {
-    /// Port for Kafka clients; the admin port is P+100, the port of the embedded etcd P+200; 0: any free ports [default: 9092]
+    /// Port for Kafka clients; the admin port is P+100, the port of the embedded etcd P+200; 0: any free
+    /// ports [default: 9092]
     #[arg(short = 'p', long, value_name = "P", env = "KETCD_PORT")]
     pub port: Option<u16>,
     /// Data directory; existing data is used [default: ./ketcd-data]
     #[arg(long, value_name = "DIR", env = "KETCD_DATA")]
     pub data: Option<PathBuf>,
-    /// Run a cluster of N brokers, one process each, on ports P, P+1, ...; the data directory is then ./ketcd-cluster by default
+    /// Run a cluster of N brokers, one process each, on ports P, P+1, ...; the data directory is then
+    /// ./ketcd-cluster by default
     #[arg(long, value_name = "N", value_parser = clap::value_parser!(u8).range(1..=i64::from(NODES_MAX)))]
     pub nodes: Option<u8>,
     /// Delete all data when the broker stops
@@ -56,7 +58,8 @@ pub struct DevArgs {
     /// Use TLS, with a new CA in the data directory
     #[arg(long, conflicts_with = "nodes")]
     pub tls: bool,
-    /// Require SASL authentication, with a user created in the data directory, and enable ACLs; a resource without ACLs is open to all users
+    /// Require SASL authentication, with a user created in the data directory, and enable ACLs; a resource
+    /// without ACLs is open to all users
     #[arg(long, conflicts_with = "nodes")]
     pub sasl: bool,
     /// Enable tiered storage, with a folder in the data directory as its bucket; later starts keep using it
@@ -77,7 +80,9 @@ pub struct DevArgs {
     /// Stop when stdin is closed, which also happens if the program that holds it is killed
     #[arg(long, conflicts_with = "command")]
     pub exit_with_stdin: bool,
-    /// A command to run while the broker serves, such as your tests. It finds the broker in KAFKA_BOOTSTRAP_SERVERS and KETCD_BROKERS, and ketcd exits with its code. With a command, --port 0 and --ephemeral are the defaults
+    /// A command to run while the broker serves, such as your tests. It finds the broker in
+    /// KAFKA_BOOTSTRAP_SERVERS and KETCD_BROKERS, and ketcd exits with its code. With a command, --port 0 and
+    /// --ephemeral are the defaults
     #[arg(last = true)]
     pub command: Vec<OsString>,
 }
@@ -135,8 +140,8 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi) -> Outcome {
         args.ephemeral = args.data.is_none();
     }
     if !args.is_for_tests() && args.nodes.is_none_or(|count| count < 2) && !args.topics.is_empty() {
-        // The broker keeps trying to create these. In a cluster, the supervisor creates them when all nodes have joined, because the
-        // first node would give all replicas to itself.
+        // The broker keeps trying to create these. In a cluster, the supervisor creates them when all nodes
+        // have joined, because the first node would give all replicas to itself.
         args.set.push(("create.topics".to_owned(), std::mem::take(&mut args.topics).join(",")));
     }
     args.check_data()?;

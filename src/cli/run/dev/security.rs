@@ -70,7 +70,8 @@ impl DevSecurity {
         }
         if self.protocol.has_sasl() {
             let login = format!(
-                "PlainLoginModule required username=\"{USER}\" password=\"{password}\" user_{USER}=\"{password}\";"
+                "PlainLoginModule required username=\"{USER}\" password=\"{password}\" \
+                 user_{USER}=\"{password}\";"
             );
             keys.extend([
                 ("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN".to_owned()),
@@ -118,8 +119,9 @@ impl DevSecurity {
         }
         if self.protocol.has_sasl() {
             java += &format!(
-                "sasl.mechanism={MECHANISM}\nsasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule \
-                 required username=\"{USER}\" password=\"{password}\";\n"
+                "sasl.mechanism={MECHANISM}\n\
+                 sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+                 username=\"{USER}\" password=\"{password}\";\n"
             );
             librdkafka +=
                 &format!("sasl.mechanism={MECHANISM}\nsasl.username={USER}\nsasl.password={password}\n");

@@ -66,8 +66,8 @@ fn is_reused(data: &Path) -> Outcome<bool> {
     Ok(is_reused)
 }
 
-/// `--port P` sets three ports and `--data` sets the log directory, both as configuration keys. Options that were not given are left out,
-/// because flags override all other sources.
+/// `--port P` sets three ports and `--data` sets the log directory, both as configuration keys. Options that
+/// were not given are left out, because flags override all other sources.
 fn dev_flags(
     port: Option<u16>,
     protocol: Option<SecurityProtocol>,

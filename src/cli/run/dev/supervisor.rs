@@ -27,7 +27,8 @@ const STOPPING: [Signal; 3] = [Signal::TERM, Signal::INT, Signal::HUP];
 /// The signals that are passed on to a command.
 const PASSED_ON: [Signal; 6] =
     [Signal::TERM, Signal::INT, Signal::HUP, Signal::QUIT, Signal::USR1, Signal::USR2];
-/// `timeout` signals this process first, and then its process group. Equal signals within this time count as one.
+/// `timeout` signals this process first, and then its process group. Equal signals within this time count as
+/// one.
 const SAME_SIGNAL_WITHIN: Duration = Duration::from_millis(200);
 
 pub struct Supervisor {
@@ -95,7 +96,8 @@ impl Supervisor {
                 Err(error) if !needs_topics => message!("warning: {error}"),
                 created => created?,
             }
-            // Without a shell, as in a small image, only signals from the keyboard are known to reach the command.
+            // Without a shell, as in a small image, only signals from the keyboard are known to reach the
+            // command.
             Outcome::Ok(if has_command { GroupSignals::listen(&PASSED_ON).await.ok() } else { None })
         };
         let group = tokio::select! {
@@ -145,7 +147,8 @@ impl Supervisor {
         }
     }
 
-    /// Sends a signal to the command, unless the command has got it too. Test runners take a second signal as the wish to skip their cleanup.
+    /// Sends a signal to the command, unless the command has got it too. Test runners take a second signal as
+    /// the wish to skip their cleanup.
     async fn pass_on(&mut self, received: Received, child: &mut Child, group: Option<&mut GroupSignals>) {
         tokio::time::sleep(SAME_SIGNAL_WITHIN).await;
         let was_for_group = match group {

@@ -51,7 +51,8 @@ pub fn add_defaults(options: &mut LoadOptions, exists: Exists<'_>) -> Outcome {
     Ok(())
 }
 
-/// If the broker would refuse its logins because of these variables, this names them. The broker knows only the keys that they become.
+/// If the broker would refuse its logins because of these variables, this names them. The broker knows only
+/// the keys that they become.
 pub fn check_passwords(options: &LoadOptions) -> Outcome {
     let refusal = |cause: String| Error::new(ErrorKind::InvalidConfig, cause);
 
@@ -123,7 +124,8 @@ fn read_files_of_variables(options: &mut LoadOptions) -> Outcome {
     Ok(())
 }
 
-/// Semicolons and blanks also separate the entries. Passwords keep them if they would otherwise be more than the users.
+/// Semicolons and blanks also separate the entries. Passwords keep them if they would otherwise be more than
+/// the users.
 fn separate_users_by_commas(options: &mut LoadOptions) {
     let [users, passwords] = [USERS, PASSWORDS].map(|name| value_of(options, name).unwrap_or_default());
     let [users, passwords] = [&users, &passwords]
@@ -138,7 +140,8 @@ fn separate_users_by_commas(options: &mut LoadOptions) {
     }
 }
 
-/// In that image, clients and brokers can have the default user with different passwords. Here a user has only one.
+/// In that image, clients and brokers can have the default user with different passwords. Here a user has
+/// only one.
 fn name_user_of_brokers(options: &mut LoadOptions) {
     let Some((passwords, of_brokers)) = value_of(options, PASSWORDS).zip(value_of(options, BROKER_PASSWORD))
     else {
@@ -211,13 +214,15 @@ impl Defaults<'_> {
         self.add("sasl.enabled.mechanisms", "PLAIN,SCRAM-SHA-256,SCRAM-SHA-512");
         self.add("sasl.mechanism.inter.broker.protocol", between_brokers.as_deref().unwrap_or("PLAIN"));
 
-        // In that image a changed variable changes the password. Users of another list may have changed theirs with a command.
+        // In that image a changed variable changes the password. Users of another list may have changed
+        // theirs with a command.
         if matches!(self.settings.origin("scram.initial.users"), Origin::Env { name } if name.contains(USERS))
         {
             self.add("scram.initial.users.update", "true");
         }
 
-        // That image has a public default password between brokers. The login of the first client takes its place.
+        // That image has a public default password between brokers. The login of the first client takes its
+        // place.
         if let Some(passwords) = passwords
             && (!may_have_login(self.options) || is_refused(self.options, NO_BROKER_LOGIN))
         {
@@ -345,7 +350,8 @@ mod tests {
 
     #[test]
     fn mounted_certificates_are_used_unless_the_settings_name_others() {
-        let files = "/bitnami/kafka/config/certs/kafka.keystore.pem=a|/bitnami/kafka/config/certs/kafka.keystore.key=b";
+        let files = "/bitnami/kafka/config/certs/kafka.keystore.pem=a|/bitnami/kafka/config/certs/\
+             kafka.keystore.key=b";
         let all =
             variables("KAFKA_TLS_TYPE=PEM|KAFKA_TLS_CLIENT_AUTH=none|KAFKA_CFG_LISTENERS=SSL://:9092", files)
                 .unwrap();

@@ -27,7 +27,8 @@ const ADMITTED_WITHIN: Duration = Duration::from_mins(10);
 const OTHERS_START_WITHIN: Duration = Duration::from_secs(2);
 /// When all containers stop at once, the other brokers need the quorum for their last writes.
 const OUTLIVES_BROKER: Duration = Duration::from_secs(2);
-/// A leader tries for many seconds to hand over to members that have stopped. All that it has confirmed is on its disk.
+/// A leader tries for many seconds to hand over to members that have stopped. All that it has confirmed is on
+/// its disk.
 const STOPS_WITHIN: Duration = Duration::from_secs(1);
 
 pub struct Etcd {
@@ -111,7 +112,8 @@ impl Etcd {
     }
 }
 
-/// Clusters that are founded with the same settings have the same ids. So etcd itself would mix the data of an earlier one into a new one.
+/// Clusters that are founded with the same settings have the same ids. So etcd itself would mix the data of
+/// an earlier one into a new one.
 async fn check_same_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome {
     let etcd = quorum.client();
     let members = Members::new(&etcd.connection()).map_err(|error| etcd.error(&error))?;
@@ -125,10 +127,14 @@ async fn check_same_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome {
     )
     .at(member.data.display())
     .help("give the other voters their earlier volumes")
-    .help("if those are lost, restore the metadata from this volume, as docs/compose.md#when-most-voters-have-lost-their-volumes says"))
+    .help(
+        "if those are lost, restore the metadata from this volume, as \
+         docs/compose.md#when-most-voters-have-lost-their-volumes says",
+    ))
 }
 
-/// The other half of [`check_same_cluster`]: voters without data must not found a cluster beside a voter of an earlier one.
+/// The other half of [`check_same_cluster`]: voters without data must not found a cluster beside a voter of
+/// an earlier one.
 async fn wait_while_earlier_cluster_lacks_quorum(quorum: &Quorum, member: &Member<'_>) -> Outcome {
     if quorum.voters.len() == 1 {
         return Ok(());
@@ -142,7 +148,8 @@ async fn wait_while_earlier_cluster_lacks_quorum(quorum: &Quorum, member: &Membe
     Ok(())
 }
 
-/// Whether another voter has seen this member run. A member that lacks a quorum says that only on its port for peers.
+/// Whether another voter has seen this member run. A member that lacks a quorum says that only on its port
+/// for peers.
 async fn is_remembered(quorum: &Quorum, peer_url: &str) -> bool {
     #[derive(serde::Deserialize)]
     struct Listed {

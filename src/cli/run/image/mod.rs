@@ -1,4 +1,5 @@
-//! The main process of the image `kafka`. Where Kafka's settings name KRaft controllers, it runs members of etcd in their place.
+//! The main process of the image `kafka`. Where Kafka's settings name KRaft controllers, it runs members of
+//! etcd in their place.
 //!
 //! [`plan`] decides what a container runs.
 

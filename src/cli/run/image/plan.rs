@@ -132,8 +132,8 @@ impl Container {
 
     /// Any client that reaches an open etcd can create users and ACLs (rule X15).
     fn without_open_etcd(&self, voters: usize) -> Outcome<Plan> {
-        let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd that replaces the controllers \
-                   has no TLS";
+        let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd \
+            that replaces the controllers has no TLS";
         if voters == 1 && self.is_broker() {
             return Ok(Plan::separate(
                 why,

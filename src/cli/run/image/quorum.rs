@@ -11,7 +11,8 @@ use ketcd_security::Secret;
 
 use crate::meta::etcd::EtcdArgs;
 
-/// Members talk to each other this far from the voter's port. They have stored that address, so the number cannot change.
+/// Members talk to each other this far from the voter's port. They have stored that address, so the number
+/// cannot change.
 const PEER_PORT_OFFSET: u16 = 300;
 pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(2);
 pub const RETRY_PAUSE: Duration = Duration::from_millis(200);
@@ -100,13 +101,16 @@ impl Quorum {
     /// For an operator whose container waits.
     pub fn what_it_needs(&self) -> String {
         if self.voters.len() == 1 {
-            return "the voter must run this image with only the role controller. A single voter with both roles runs no etcd: make \
-                    all brokers voters, or give them an etcd as deploy/compose.yaml does".to_owned();
+            return "the voter must run this image with only the role controller. A single voter with both \
+                roles runs no etcd: make all brokers voters, or give them an etcd as \
+                deploy/compose.yaml does"
+                .to_owned();
         }
         let peers = self.list(|address| address.for_peers().to_string());
         format!(
-            "most voters must run this image with the same voters and CLUSTER_ID, and reach each other at {peers}. If most have lost \
-             their volumes, restore the metadata as docs/compose.md#when-most-voters-have-lost-their-volumes says"
+            "most voters must run this image with the same voters and CLUSTER_ID, and reach each other at \
+             {peers}. If most have lost their volumes, restore the metadata as \
+             docs/compose.md#when-most-voters-have-lost-their-volumes says"
         )
     }
 

@@ -15,7 +15,8 @@ pub struct Round {
 /// Only fetches without records count as idle. Joining a group and a slow reader of the output do not.
 pub struct IdleTimeout {
     limit: Duration,
-    /// How much longer it waits for records that are known to exist, such as those that a leader downloads from the bucket.
+    /// How much longer it waits for records that are known to exist, such as those that a leader downloads
+    /// from the bucket.
     extension: Duration,
     records: u64,
     idle_since: Option<Duration>,

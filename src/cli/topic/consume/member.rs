@@ -1,5 +1,5 @@
-//! `ketcd topic consume --group`: a member of a consumer group. It speaks the classic protocol with the assignor `range`, so that it can share
-//! a group with other clients, also one of KIP-848.
+//! `ketcd topic consume --group`: a member of a consumer group. It speaks the classic protocol with the
+//! assignor `range`, so that it can share a group with other clients, also one of KIP-848.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -48,7 +48,8 @@ impl Member {
         Self { group, from, ..Self::default() }
     }
 
-    /// Whether it has just joined, and begins all its partitions at their end because the group has no offsets.
+    /// Whether it has just joined, and begins all its partitions at their end because the group has no
+    /// offsets.
     pub fn begins_at_end(&self) -> bool {
         self.from == Start::End && self.committed.is_empty()
     }
@@ -58,7 +59,8 @@ impl Member {
         self.read.clone_from(offsets);
     }
 
-    /// Commits, sends a heartbeat and joins, as far as that is due. After a join, returns its partitions and where to read them.
+    /// Commits, sends a heartbeat and joins, as far as that is due. After a join, returns its partitions and
+    /// where to read them.
     pub async fn poll_group(
         &mut self,
         cluster: &mut Cluster,
@@ -227,7 +229,8 @@ impl Member {
         Ok(assignments.collect())
     }
 
-    /// Moves positions to the committed offsets. If retention has deleted the records there, reading begins at the first one that is left.
+    /// Moves positions to the committed offsets. If retention has deleted the records there, reading begins
+    /// at the first one that is left.
     fn with_committed(&self, mut positions: BTreeMap<i32, Position>) -> BTreeMap<i32, Position> {
         for (partition, position) in &mut positions {
             if let Some(committed) = self.committed.get(partition) {
@@ -265,7 +268,8 @@ async fn partition_counts(
     Ok(names.into_iter().map(|name| (name.to_owned(), count(name))).collect())
 }
 
-/// Gives the readers of each topic ranges of its partitions, in the order of their ids. The first ones get those that are left over.
+/// Gives the readers of each topic ranges of its partitions, in the order of their ids. The first ones get
+/// those that are left over.
 fn ranges<'m>(
     readers: BTreeMap<String, Vec<&'m str>>,
     counts: &BTreeMap<String, usize>,

@@ -48,8 +48,15 @@ pub struct ConsumeArgs {
     /// The same as --from start
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,
-    /// Read as a member of this group, and commit what is printed; --from applies to partitions without a committed offset
-    #[arg(short = 'g', long, value_name = "GROUP", conflicts_with = "partition", value_parser = clap::builder::NonEmptyStringValueParser::new())]
+    /// Read as a member of this group, and commit what is printed; --from applies to partitions without a
+    /// committed offset
+    #[arg(
+        short = 'g',
+        long,
+        value_name = "GROUP",
+        conflicts_with = "partition",
+        value_parser = clap::builder::NonEmptyStringValueParser::new()
+    )]
     pub group: Option<String>,
     /// Only this partition (repeatable)
     #[arg(short = 'p', long, value_name = "N", value_delimiter = ',')]
@@ -79,7 +86,8 @@ pub struct ConsumeArgs {
 }
 
 /// kcat and rpk begin at the start.
-const NOTHING_BEFORE_END: &str = "warning: reading begins at the end of the topic, where -e stops it; --from start reads the records before it";
+const NOTHING_BEFORE_END: &str = "warning: reading begins at the end of the topic, where -e stops it; --from \
+    start reads the records before it";
 
 impl ConsumeArgs {
     /// The other options have their defaults.
@@ -106,7 +114,8 @@ impl ConsumeArgs {
         let constant = self.format.constant().map(String::from_utf8_lossy);
         if let Some(text) = constant.filter(|text| text.contains(char::is_alphanumeric)) {
             message!(
-                "warning: --format has no field such as %s, so each record is printed as {text:?}; -o json prints JSON"
+                "warning: --format has no field such as %s, so each record is printed as {text:?}; -o json \
+                 prints JSON"
             );
         }
         if self.count == Some(0) {
@@ -200,8 +209,8 @@ async fn without_group(
     Ok(leaderless.first())
 }
 
-/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that others need not wait.
-/// Returns a partition that has had no leader.
+/// Reads the partitions that the group assigns, until the end or a signal. Then commits and leaves, so that
+/// others need not wait. Returns a partition that has had no leader.
 async fn in_group(
     consumer: &mut Consumer,
     mut member: Member,
@@ -256,7 +265,8 @@ impl Consumer {
         self.reader.is_done() || self.idle.as_ref().is_some_and(IdleTimeout::is_over)
     }
 
-    /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this process.
+    /// Prints what the leaders return. A broker that restarts is back soon; the offsets are kept in this
+    /// process.
     async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
         retry_with_failover(cluster.timeout, async || {
             let began = Clock::system().elapsed();

@@ -1,4 +1,5 @@
-//! `ketcd topic reassign`: moves replicas to other brokers, changes the replication factor, shows and cancels moves in progress (KIP-455).
+//! `ketcd topic reassign`: moves replicas to other brokers, changes the replication factor, shows and cancels
+//! moves in progress (KIP-455).
 
 pub(crate) mod running;
 
@@ -23,14 +24,24 @@ Examples:
   ketcd topic reassign orders 0=1,2 1=2,3
   ketcd topic reassign orders --cancel
 
-Only missing replicas are copied. To spread replicas evenly: ketcd cluster rebalance; to empty a broker: ketcd cluster drain.")]
-#[group(id = "change", multiple = true, args = ["partitions", "replication_factor", "brokers", "cancel"], requires = "topic")]
+Only missing replicas are copied. To spread replicas evenly: ketcd cluster rebalance; to empty a broker: \
+ketcd cluster drain.")]
+#[group(
+    id = "change",
+    multiple = true,
+    args = ["partitions", "replication_factor", "brokers", "cancel"],
+    requires = "topic"
+)]
 pub struct ReassignArgs {
     /// Name of the topic [default: list the reassignments of all topics]
     #[arg(value_name = "TOPIC")]
     topic: Option<String>,
     /// New replicas of a partition: its number, and the ids of brokers
-    #[arg(value_name = "PARTITION=ID,ID", value_parser = partition_replicas, conflicts_with_all = ["replication_factor", "brokers", "cancel"])]
+    #[arg(
+        value_name = "PARTITION=ID,ID",
+        value_parser = partition_replicas,
+        conflicts_with_all = ["replication_factor", "brokers", "cancel"]
+    )]
     partitions: Vec<(i32, Vec<i32>)>,
     /// Change the number of replicas of all partitions
     #[arg(short = 'r', long, value_name = "N", conflicts_with = "cancel")]
@@ -45,7 +56,13 @@ pub struct ReassignArgs {
     #[arg(long, requires = "change")]
     dry_run: bool,
     /// Wait until the replicas have moved, at most TIME
-    #[arg(long, value_name = "TIME", num_args = 0..=1, value_parser = humantime::parse_duration, conflicts_with = "dry_run")]
+    #[arg(
+        long,
+        value_name = "TIME",
+        num_args = 0..=1,
+        value_parser = humantime::parse_duration,
+        conflicts_with = "dry_run"
+    )]
     wait: Option<Option<Duration>>,
     #[command(flatten)]
     common: CommonArgs,
@@ -140,7 +157,8 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
     Ok(moves.filter(|one| one.from != one.to).collect())
 }
 
-/// Warns if the new replication factor tolerates no failed replica. A user who may not read the topic's configuration can still move it.
+/// Warns if the new replication factor tolerates no failed replica. A user who may not read the topic's
+/// configuration can still move it.
 async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) {
     let resized = moves.iter().filter(|one| one.to.len() != one.from.len());
     let Some(fewest) = resized.map(|one| one.to.len()).min() else { return };
@@ -157,8 +175,9 @@ async fn warn_without_spare(cluster: &mut Cluster, topic: &str, moves: &[Move]) 
 fn explain_fewer_replicas(moves: &[Move]) {
     if moves.iter().any(|one| one.to.len() < one.from.len()) {
         message!(
-            "note: replicas are removed only after a remaining one has read its whole log. If ketcd cluster health then reports damaged \
-             records, repeat this command with -r, which keeps the healthy replicas."
+            "note: replicas are removed only after a remaining one has read its whole log. If ketcd cluster \
+             health then reports damaged records, repeat this command with -r, which keeps the healthy \
+             replicas."
         );
     }
 }

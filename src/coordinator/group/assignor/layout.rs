@@ -1,4 +1,5 @@
-//! All partitions of a group in one index space, and its members by number. The assignors work on these numbers.
+//! All partitions of a group in one index space, and its members by number. The assignors work on these
+//! numbers.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

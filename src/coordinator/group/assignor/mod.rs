@@ -1,14 +1,15 @@
 //! The server-side assignors of KIP-848, and that of share groups ([`simple`]).
 //!
-//! Pure functions of a [`GroupSpec`]: no clock, no randomness, ordered maps only, so that equal groups get equal
-//! assignments. This module does not know group state or epochs. `consumer` moves the members from their current to
-//! their target assignment.
+//! Pure functions of a [`GroupSpec`]: no clock, no randomness, ordered maps only, so that equal groups get
+//! equal assignments. This module does not know group state or epochs. `consumer` moves the members from
+//! their current to their target assignment.
 //!
-//! [`uniform`] balances the number of partitions per member and moves as few as possible. [`range`] gives each member
-//! the same range of every topic, so that co-partitioned topics stay together; like Kafka 4's, it is not sticky.
+//! [`uniform`] balances the number of partitions per member and moves as few as possible. [`range`] gives
+//! each member the same range of every topic, so that co-partitioned topics stay together; like Kafka 4's, it
+//! is not sticky.
 //!
-//! Kafka 4 removed rack awareness from its server-side assignors. Here [`uniform`] prefers a member in the rack of a
-//! replica when a partition moves anyway and the balance stays the same. [`range`] ignores racks.
+//! Kafka 4 removed rack awareness from its server-side assignors. Here [`uniform`] prefers a member in the
+//! rack of a replica when a partition moves anyway and the balance stays the same. [`range`] ignores racks.
 //!
 //! Read first: [`assign`].
 
@@ -63,8 +64,8 @@ pub struct TopicSpec<'a> {
     pub racks: Vec<Vec<&'a str>>,
 }
 
-/// Assigns every partition of every subscribed topic to exactly one of its subscribers, with the assignor `name`. `None` if there is no such
-/// assignor.
+/// Assigns every partition of every subscribed topic to exactly one of its subscribers, with the assignor
+/// `name`. `None` if there is no such assignor.
 /// # Cost
 /// About O((partitions + members + subscriptions) log members). Does not clone the input.
 pub fn assign(name: &str, spec: &GroupSpec<'_>) -> Option<Assignment> {

@@ -36,9 +36,9 @@ impl<'a> Racks<'a> {
         self.partitions.get(place).copied().unwrap_or_default()
     }
 
-    /// Assigns `places` to `seats`. `seats` has one entry per partition that a member takes, so both have the same
-    /// length. Each partition goes to the rack of its replicas with the most free seats; the others fill the remaining
-    /// seats in order. This is a heuristic, not an optimum.
+    /// Assigns `places` to `seats`. `seats` has one entry per partition that a member takes, so both have the
+    /// same length. Each partition goes to the rack of its replicas with the most free seats; the others fill
+    /// the remaining seats in order. This is a heuristic, not an optimum.
     pub fn seat(&self, places: &[PartitionPos], seats: &[MemberIndex]) -> Vec<(PartitionPos, MemberIndex)> {
         let mut by_rack: BTreeMap<&str, VecDeque<usize>> = BTreeMap::new();
         for (seat, member) in seats.iter().enumerate() {

@@ -1,8 +1,9 @@
-//! The `range` assignor: each subscriber of a topic gets one contiguous range. The first ones get one partition more.
+//! The `range` assignor: each subscriber of a topic gets one contiguous range. The first ones get one
+//! partition more.
 //!
-//! Subscribers are ordered by instance id; those without one follow, ordered by member id. So a static member gets the
-//! same range when it comes back with another member id. Topics with the same subscribers and partition count are
-//! divided alike (co-partitioning). Current assignments are ignored. Same behaviour as
+//! Subscribers are ordered by instance id; those without one follow, ordered by member id. So a static member
+//! gets the same range when it comes back with another member id. Topics with the same subscribers and
+//! partition count are divided alike (co-partitioning). Current assignments are ignored. Same behaviour as
 //! `org.apache.kafka.coordinator.group.assignor.RangeAssignor` of Kafka 4.3.
 
 use super::subscriptions::Subscriptions;

@@ -1,5 +1,6 @@
-//! The assignor of share groups. Every partition has the same number of members, just enough that each member has a partition. Members
-//! have the same number of partitions, give or take one, and keep those that they have where possible.
+//! The assignor of share groups. Every partition has the same number of members, just enough that each member
+//! has a partition. Members have the same number of partitions, give or take one, and keep those that they
+//! have where possible.
 //!
 //! That holds among the topics that have the same subscribers.
 

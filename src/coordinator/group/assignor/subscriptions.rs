@@ -1,5 +1,5 @@
-//! Which members subscribe to which topics. Members with equal subscriptions form one class, and topics with the same
-//! classes form one kind. A list of members per topic could have 10,000 x 10,000 entries.
+//! Which members subscribe to which topics. Members with equal subscriptions form one class, and topics with
+//! the same classes form one kind. A list of members per topic could have 10,000 x 10,000 entries.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -61,8 +61,8 @@ impl Subscriptions {
         self.classes.len() == 1
     }
 
-    /// The kinds of topics: the subscribers (ascending, allocated per call) and the topics of each. Kinds with few
-    /// subscribers come first.
+    /// The kinds of topics: the subscribers (ascending, allocated per call) and the topics of each. Kinds
+    /// with few subscribers come first.
     pub fn kinds(&self) -> impl Iterator<Item = (Vec<MemberIndex>, &[TopicId])> {
         let of = |class: &usize| self.classes.get(*class).map(Vec::as_slice).unwrap_or_default();
         let size = move |classes: &[usize]| classes.iter().map(|class| of(class).len()).sum::<usize>();

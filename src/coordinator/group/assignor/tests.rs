@@ -235,8 +235,9 @@ proptest! {
         group.current = odd;
         let assignment = group.assign("uniform");
         invariant_level(&assignment);
-        // The most that a member can keep: its valid claims up to its share. If two members claim a partition, only
-        // the first claim counts, even if the second member gets the partition after the first one gave it up.
+        // The most that a member can keep: its valid claims up to its share. If two members claim a
+        // partition, only the first claim counts, even if the second member gets the partition after the
+        // first one gave it up.
         let least = group.partitions() / members;
         let extra = group.partitions() % members;
         let mut claimed = BTreeSet::new();

@@ -54,7 +54,8 @@ impl ClassicGroup {
         self.protocol_type.as_deref() == Some(CONSUMER)
     }
 
-    /// Whether a member subscribes to `topic`; true for every topic if the consumer metadata cannot be parsed.
+    /// Whether a member subscribes to `topic`; true for every topic if the consumer metadata cannot be
+    /// parsed.
     pub fn reads(&self, topic: &str) -> bool {
         self.topics.as_ref().map_or_else(|| self.has_consumers(), |topics| topics.contains(topic))
     }
@@ -62,7 +63,8 @@ impl ClassicGroup {
     /// When the offsets of the group start to expire (KIP-211; Kafka's `offsetExpirationCondition`).
     pub fn offset_expiration(&self) -> OffsetExpiration {
         match (&self.protocol_type, &self.phase) {
-            // The group never had members: a consumer with manual assignment, whose only activity is its commits.
+            // The group never had members: a consumer with manual assignment, whose only activity is its
+            // commits.
             (None, _) => OffsetExpiration::SinceCommit,
             (Some(_), Phase::Empty) => {
                 self.since.map_or(OffsetExpiration::SinceCommit, OffsetExpiration::Since)

@@ -22,15 +22,15 @@ pub fn join_error(settings: &GroupConfig, request: &JoinGroup) -> ErrorCode {
     }
 }
 
-/// Whether the response only returns a member id, with which the client must join again (KIP-394). Static members
-/// are identified by their instance id.
+/// Whether the response only returns a member id, with which the client must join again (KIP-394). Static
+/// members are identified by their instance id.
 fn needs_an_id(request: &JoinGroup) -> bool {
     request.must_know_member && request.member.is_empty() && request.instance.is_none()
 }
 
 impl ClassicGroup {
-    /// JoinGroup. Answers immediately or when the join phase ends. A group that this creates is written to the log, as in
-    /// Kafka, unless the join is refused.
+    /// JoinGroup. Answers immediately or when the join phase ends. A group that this creates is written to
+    /// the log, as in Kafka, unless the join is refused.
     pub fn join(&mut self, context: &mut Context<'_>, request: JoinGroup, ticket: Ticket) {
         if let Err((error, member)) = self.try_join(context, request, ticket) {
             context.respond(ticket, Response::Join(JoinGroupResponse::refused(error, member)));
@@ -67,8 +67,9 @@ impl ClassicGroup {
         Ok(())
     }
 
-    /// Whether `group.max.size` allows another member. During the join phase only members with a parked join count, so
-    /// the last ones are refused if the limit was lowered. The same number bounds the unused member ids.
+    /// Whether `group.max.size` allows another member. During the join phase only members with a parked join
+    /// count, so the last ones are refused if the limit was lowered. The same number bounds the unused member
+    /// ids.
     fn is_within_max_size(&self, request: &JoinGroup, max_size: usize) -> bool {
         let known = self.members.get(&request.member);
         let pending_full = needs_an_id(request) && self.pending.len() >= max_size;
@@ -125,7 +126,8 @@ impl ClassicGroup {
         if let Some(before) = before {
             self.replace_static(context, before, request, ticket);
         } else if needs_an_id(&request) {
-            // KIP-394: otherwise a client that loses the response would join repeatedly, each time as a new member.
+            // KIP-394: otherwise a client that loses the response would join repeatedly, each time as a new
+            // member.
             self.pending.insert(fresh.clone());
             let key = TimerKey::PendingMember(self.group.clone(), fresh.clone());
             context.timers.set(key, context.now.elapsed_ms + i64::from(request.session_timeout_ms));
@@ -190,9 +192,9 @@ impl ClassicGroup {
         self.members.insert(id.clone(), member);
     }
 
-    /// A static member joins again without its member id (KIP-345). It gets a new id and takes over the state of the
-    /// old one, whose parked requests are fenced. A stable generation continues without a rebalance if the chosen
-    /// protocol stays the same.
+    /// A static member joins again without its member id (KIP-345). It gets a new id and takes over the state
+    /// of the old one, whose parked requests are fenced. A stable generation continues without a rebalance if
+    /// the chosen protocol stays the same.
     fn replace_static(
         &mut self,
         context: &mut Context<'_>,
@@ -228,8 +230,8 @@ impl ClassicGroup {
                 let mut response = self.joined(&id, is_leader && can_skip_assignment);
                 response.skip_assignment = is_leader && can_skip_assignment;
                 if !can_skip_assignment {
-                    // KIP-814: the member must not see itself as leader, or it would assign although no other member
-                    // joins.
+                    // KIP-814: the member must not see itself as leader, or it would assign although no other
+                    // member joins.
                     response.leader = old_leader.unwrap_or_default();
                 }
                 if let Some(member) = self.members.get_mut(&id) {
@@ -240,7 +242,8 @@ impl ClassicGroup {
                 self.write(context);
                 context.respond(ticket, Response::Join(response));
             }
-            // The leader may be assigning to the old member id, which would leave the new one without partitions.
+            // The leader may be assigning to the old member id, which would leave the new one without
+            // partitions.
             Phase::Stable { .. } | Phase::Completing { .. } | Phase::Empty => {
                 self.prepare_rebalance(context, &why);
             }

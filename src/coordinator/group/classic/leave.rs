@@ -9,8 +9,8 @@ use crate::group::command::MemberIdentity;
 use crate::group::context::Context;
 
 impl ClassicGroup {
-    /// LeaveGroup. Returns the result for each member; one rebalance follows for all. A static member may be identified
-    /// by its instance id alone.
+    /// LeaveGroup. Returns the result for each member; one rebalance follows for all. A static member may be
+    /// identified by its instance id alone.
     pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[MemberIdentity]) -> Vec<ErrorCode> {
         let errors: Vec<_> =
             leavers.iter().map(|leaver| self.leave_one(context, leaver).err().unwrap_or_default()).collect();

@@ -1,5 +1,5 @@
-//! The classic group protocol: members join a generation, the leader assigns the partitions, all members sync (Kafka's
-//! `ClassicGroup` and the classic half of its `GroupMetadataManager`).
+//! The classic group protocol: members join a generation, the leader assigns the partitions, all members sync
+//! (Kafka's `ClassicGroup` and the classic half of its `GroupMetadataManager`).
 //!
 //! ```text
 //!   Empty --join--> PreparingRebalance --all joined, or timeout--> CompletingRebalance --leader's sync--> Stable
@@ -7,11 +7,12 @@
 //!     +---all left-------+      +--------- a member joins, changes, leaves, dies, does not sync -----------+
 //! ```
 //!
-//! Protocol types, metadata and assignments are opaque, except the topic names in the metadata of protocol type
-//! `consumer` ([`subscription`]): offsets of subscribed topics do not expire. Clients alone choose between eager and
-//! cooperative rebalancing. A record is written when a generation gets its assignment, when a static member is
-//! replaced in a stable generation, when a group is created and when it becomes empty. As in Kafka, all other state is
-//! lost with the coordinator: members get UNKNOWN_MEMBER_ID or ILLEGAL_GENERATION and join again.
+//! Protocol types, metadata and assignments are opaque, except the topic names in the metadata of protocol
+//! type `consumer` ([`subscription`]): offsets of subscribed topics do not expire. Clients alone choose
+//! between eager and cooperative rebalancing. A record is written when a generation gets its assignment, when
+//! a static member is replaced in a stable generation, when a group is created and when it becomes empty. As
+//! in Kafka, all other state is lost with the coordinator: members get UNKNOWN_MEMBER_ID or
+//! ILLEGAL_GENERATION and join again.
 //!
 //! Unlike Kafka, the first rebalance of an empty group waits adaptively ([`rebalance`]).
 //!
@@ -45,8 +46,8 @@ use super::records::{GroupValue, Record};
 use super::timers::TimerKey;
 use crate::group::command::Response;
 
-/// A new member whose join is parked is removed after this time, so that clients that reconnect repeatedly do not
-/// leave dead members behind (Kafka's `group.new.member.join.timeout`, a constant there too).
+/// A new member whose join is parked is removed after this time, so that clients that reconnect repeatedly do
+/// not leave dead members behind (Kafka's `group.new.member.join.timeout`, a constant there too).
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: Millis = 5 * 60 * 1000;
 
 /// The protocol type of consumers. Their metadata contains topics.
@@ -164,8 +165,8 @@ impl ClassicGroup {
         if self.members.len() > context.settings.max_size {
             self.prepare_rebalance(context, &Reason::of("the group is larger than group.max.size"));
         } else if self.leader.is_none() && !self.members.is_empty() {
-            // The group was converted from a consumer group and still has to rebalance. Otherwise the partitions of
-            // members that left then would have no owner.
+            // The group was converted from a consumer group and still has to rebalance. Otherwise the
+            // partitions of members that left then would have no owner.
             let why = Reason::of("the group was downgraded from the consumer protocol");
             self.prepare_rebalance(context, &why);
         }
@@ -216,7 +217,8 @@ impl ClassicGroup {
         context.write(Record::Group { group: self.group.clone(), value: None });
     }
 
-    /// Called when the group changes its kind: answers every parked request with `error` and cancels all deadlines.
+    /// Called when the group changes its kind: answers every parked request with `error` and cancels all
+    /// deadlines.
     pub fn abandon(&mut self, context: &mut Context<'_>, error: ErrorCode) {
         let members: Vec<Name> = self.members.keys().cloned().collect();
         for member in &members {
@@ -257,8 +259,9 @@ impl ClassicGroup {
         self.members.insert(id, member);
     }
 
-    /// Removes a member or a pending id, with its deadline. A parked request is answered with UNKNOWN_MEMBER_ID, so
-    /// that a client that is still connected joins again. If the member was the leader, another one becomes leader.
+    /// Removes a member or a pending id, with its deadline. A parked request is answered with
+    /// UNKNOWN_MEMBER_ID, so that a client that is still connected joins again. If the member was the leader,
+    /// another one becomes leader.
     fn remove(&mut self, context: &mut Context<'_>, member: &Name) {
         self.release(context, member, ErrorCode::UnknownMemberId);
         context.timers.cancel(&TimerKey::Session(self.group.clone(), member.clone()));

@@ -1,10 +1,10 @@
 //! The join phase: start, deadline and end, and the effect of expired sessions.
 //!
-//! The first rebalance of an empty group waits, so that members that start together share the first generation. Kafka
-//! waits `group.initial.rebalance.delay.ms` (3 s), and longer while members join. Here that key is the **maximum**
-//! wait: the phase ends as soon as no new member has joined for a quiet period of a twentieth of it (150 ms; at least
-//! 100 ms). A single consumer gets its assignment in less than half a second, and many that start together still share
-//! one generation. 0 disables the wait.
+//! The first rebalance of an empty group waits, so that members that start together share the first
+//! generation. Kafka waits `group.initial.rebalance.delay.ms` (3 s), and longer while members join. Here that
+//! key is the **maximum** wait: the phase ends as soon as no new member has joined for a quiet period of a
+//! twentieth of it (150 ms; at least 100 ms). A single consumer gets its assignment in less than half a
+//! second, and many that start together still share one generation. 0 disables the wait.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -21,11 +21,12 @@ use crate::group::timers::TimerKey;
 /// Number of quiet periods in the initial rebalance delay.
 const QUIET_PERIODS: Millis = 20;
 
-/// Minimum length of a quiet period, if the delay is that long: members that start together do not join at the same
-/// instant.
+/// Minimum length of a quiet period, if the delay is that long: members that start together do not join at
+/// the same instant.
 const QUIET_MS_MIN: Millis = 100;
 
-/// Minimum time before an empty join phase is repeated, whatever the rebalance timeout of the members (0 is allowed).
+/// Minimum time before an empty join phase is repeated, whatever the rebalance timeout of the members (0 is
+/// allowed).
 const RETRY_MS_MIN: Millis = 1000;
 
 /// Maximum logged length of a client's reason. Kafka's own clients cut it to the same length (KIP-800).
@@ -65,7 +66,8 @@ impl ClassicGroup {
         }
     }
 
-    /// All members have to join again. Members that wait for their assignment are answered with REBALANCE_IN_PROGRESS.
+    /// All members have to join again. Members that wait for their assignment are answered with
+    /// REBALANCE_IN_PROGRESS.
     pub(super) fn prepare_rebalance(&mut self, context: &mut Context<'_>, reason: &Reason<'_>) {
         info!(
             group = %self.group,
@@ -99,7 +101,8 @@ impl ClassicGroup {
         }
     }
 
-    /// In the first rebalance of an empty group, each new member restarts the quiet period, up to the maximum wait.
+    /// In the first rebalance of an empty group, each new member restarts the quiet period, up to the maximum
+    /// wait.
     pub(super) fn extend_initial_delay(&self, context: &mut Context<'_>) {
         if let Phase::Preparing { initial_until_ms: Some(until_ms) } = self.phase {
             let quiet_ms = (context.settings.initial_rebalance_delay_ms / QUIET_PERIODS).max(QUIET_MS_MIN);
@@ -108,7 +111,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Ends the join phase if all members have joined. The first one of an empty group ends only by its deadline.
+    /// Ends the join phase if all members have joined. The first one of an empty group ends only by its
+    /// deadline.
     pub(super) fn complete_if_all_joined(&mut self, context: &mut Context<'_>) {
         if self.phase == (Phase::Preparing { initial_until_ms: None }) && self.all_joined() {
             self.complete_join(context);
@@ -130,8 +134,9 @@ impl ClassicGroup {
         longest.unwrap_or_default().max(0).into()
     }
 
-    /// Ends the join phase. Dynamic members that did not join are removed; the others form a new generation. Static
-    /// members that did not join stay until their sessions end. If no member joined, the phase is repeated.
+    /// Ends the join phase. Dynamic members that did not join are removed; the others form a new generation.
+    /// Static members that did not join stay until their sessions end. If no member joined, the phase is
+    /// repeated.
     fn complete_join(&mut self, context: &mut Context<'_>) {
         context.timers.cancel(&TimerKey::Join(self.group.clone()));
         let absent = |(id, member): (&Name, &super::Member)| {
@@ -172,8 +177,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers the parked joins. Restarts all sessions, also those of static members that have not joined: they get
-    /// the sync timeout as well.
+    /// Answers the parked joins. Restarts all sessions, also those of static members that have not joined:
+    /// they get the sync timeout as well.
     fn respond_to_joins(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Name> = self.members.keys().cloned().collect();
         for id in &ids {
@@ -239,8 +244,8 @@ impl ClassicGroup {
         }
     }
 
-    /// The session timeout of a member passed. Members with a parked request do not expire: their session restarts
-    /// with the response.
+    /// The session timeout of a member passed. Members with a parked request do not expire: their session
+    /// restarts with the response.
     fn session_expired(&mut self, context: &mut Context<'_>, member: &Name) {
         if self.members.get(member).is_some_and(super::Member::can_expire) {
             info!(group = %self.group, %member, "session of a member expired");

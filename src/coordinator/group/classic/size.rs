@@ -12,7 +12,8 @@ use crate::group::context::Ticket;
 const MEMBER_OVERHEAD_BYTES: usize = 256;
 
 impl Member {
-    /// Its size in memory, without its assignment. The record is smaller, since it contains only one protocol.
+    /// Its size in memory, without its assignment. The record is smaller, since it contains only one
+    /// protocol.
     pub(super) fn size_bytes(&self) -> usize {
         let texts = [Some(&self.client_id), Some(&self.client_host), self.instance.as_ref()];
         // The member id consists of the client id or the instance id and a UUID.

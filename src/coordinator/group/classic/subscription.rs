@@ -8,8 +8,8 @@ use super::{CONSUMER, ClassicGroup};
 use crate::group::command::Name;
 
 impl ClassicGroup {
-    /// The topics of the generation. `None` if the members are not consumers, if no protocol is chosen, or if the
-    /// metadata of a member cannot be parsed (Kafka's `computeSubscribedTopics`).
+    /// The topics of the generation. `None` if the members are not consumers, if no protocol is chosen, or if
+    /// the metadata of a member cannot be parsed (Kafka's `computeSubscribedTopics`).
     pub(super) fn read_topics(&self) -> Option<BTreeSet<Name>> {
         if self.protocol_type.as_deref() != Some(CONSUMER) {
             return None;

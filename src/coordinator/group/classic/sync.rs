@@ -13,9 +13,9 @@ use crate::group::context::{Context, Ticket};
 use crate::group::timers::TimerKey;
 
 impl ClassicGroup {
-    /// SyncGroup. Errors and syncs in a stable group are answered immediately; other members wait for the leader's sync.
-    /// The leader's sync makes the group stable and is written. Members missing in its list get an empty assignment;
-    /// unknown members are ignored.
+    /// SyncGroup. Errors and syncs in a stable group are answered immediately; other members wait for the
+    /// leader's sync. The leader's sync makes the group stable and is written. Members missing in its list
+    /// get an empty assignment; unknown members are ignored.
     pub fn sync(&mut self, context: &mut Context<'_>, request: SyncGroup, ticket: Ticket) {
         if let Err(error) = self.check_sync(context, &request) {
             context.respond(ticket, Response::Sync(SyncGroupResponse::with_error(error)));
@@ -50,8 +50,8 @@ impl ClassicGroup {
         self.check_not_preparing()?;
         if self.is_leader(&request.member) && !self.has_room_for_sync(&request.assignments, context.settings)
         {
-            // Kafka returns this error if a group's record is too large for its log. The other members keep waiting
-            // for a valid sync of the leader.
+            // Kafka returns this error if a group's record is too large for its log. The other members keep
+            // waiting for a valid sync of the leader.
             return Err(ErrorCode::UnknownServerError);
         }
         Ok(())

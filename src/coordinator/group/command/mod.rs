@@ -1,5 +1,5 @@
-//! The commands and responses of a group shard. If a Kafka request contains all that the shard needs, the request itself is the command,
-//! and the shard returns Kafka's response.
+//! The commands and responses of a group shard. If a Kafka request contains all that the shard needs, the
+//! request itself is the command, and the shard returns Kafka's response.
 
 pub(super) mod description;
 mod visible_topics;
@@ -67,7 +67,8 @@ pub enum Response {
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     CommitOffsets(PartitionErrors),
     CommitInTransaction(TransactionOffsetCommitResult),
-    /// NONE, INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction, or TRANSACTION_COORDINATOR_FENCED.
+    /// NONE, INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction, or
+    /// TRANSACTION_COORDINATOR_FENCED.
     EndTransaction(ErrorCode),
     FetchOffsets(FetchedGroup),
     DeleteOffsets(OffsetDeleteResponse),
@@ -139,15 +140,15 @@ pub struct TransactionOffsetCommit {
     /// The offsets, and the member that commits them.
     pub commit: OffsetCommit,
     pub producer: Producer,
-    /// The number from [`TransactionOffsetCommitResult::Unverified`], after the transaction coordinator has confirmed that the group's
-    /// partition belongs to the transaction.
+    /// The number from [`TransactionOffsetCommitResult::Unverified`], after the transaction coordinator has
+    /// confirmed that the group's partition belongs to the transaction.
     pub verification: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransactionOffsetCommitResult {
-    /// Nothing was written. The transaction coordinator must confirm the transaction; then the request can be repeated with this number.
-    /// The response has another number if the transaction ended in between.
+    /// Nothing was written. The transaction coordinator must confirm the transaction; then the request can be
+    /// repeated with this number. The response has another number if the transaction ended in between.
     Unverified(u64),
     Done(PartitionErrors),
 }

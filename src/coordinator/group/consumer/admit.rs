@@ -164,20 +164,21 @@ impl ConsumerGroup {
 
 fn unreleased(member: &str, instance: &str, owner: &Member) -> Refused {
     let message = format!(
-        "Static member {member} with instance id {instance} cannot join the group because the instance id is owned by {} member.",
+        "Static member {member} with instance id {instance} cannot join the group because the instance id is \
+         owned by {} member.",
         owner.id
     );
     Refused::new(ErrorCode::UnreleasedInstanceId, message)
 }
 
-/// The epoch must be the member's present one. The previous one is accepted if the member owns only partitions
-/// assigned to it: it lost the response with the new epoch. Epoch 0 joins again.
+/// The epoch must be the member's present one. The previous one is accepted if the member owns only
+/// partitions assigned to it: it lost the response with the new epoch. Epoch 0 joins again.
 fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
     let current = &member.current;
     let fenced = |how: &str| {
         let message = format!(
-            "The consumer group member has a {how} member epoch ({}) than the one known by the group coordinator ({}). \
-             The member must abandon all its partitions and rejoin.",
+            "The consumer group member has a {how} member epoch ({}) than the one known by the group \
+             coordinator ({}). The member must abandon all its partitions and rejoin.",
             request.epoch, current.epoch
         );
         Err(Refused::new(ErrorCode::FencedMemberEpoch, message))
@@ -192,7 +193,8 @@ fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeat) -> Result<(), 
         return fenced("smaller");
     }
     if current.state == MemberState::Unknown && request.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
-        let message = "The consumer group member is in a unknown state. The member must abandon all its partitions and rejoin.";
+        let message = "The consumer group member is in a unknown state. The member must abandon all its \
+            partitions and rejoin.";
         return Err(Refused::new(ErrorCode::FencedMemberEpoch, message));
     }
     Ok(())

@@ -1,10 +1,10 @@
-//! Classic members of a consumer group: during a migration they keep using JoinGroup, SyncGroup, Heartbeat and
-//! LeaveGroup.
+//! Classic members of a consumer group: during a migration they keep using JoinGroup, SyncGroup, Heartbeat
+//! and LeaveGroup.
 //!
-//! Such a member sees a classic group with another leader. Its generation is its member epoch. When its target
-//! changes, its heartbeats are answered with REBALANCE_IN_PROGRESS. It then joins again with its owned partitions in
-//! the metadata, reconciles as on a heartbeat of a consumer member ([`super::reconcile`]), and gets its assignment
-//! from its sync. No request waits for another member.
+//! Such a member sees a classic group with another leader. Its generation is its member epoch. When its
+//! target changes, its heartbeats are answered with REBALANCE_IN_PROGRESS. It then joins again with its owned
+//! partitions in the metadata, reconciles as on a heartbeat of a consumer member ([`super::reconcile`]), and
+//! gets its assignment from its sync. No request waits for another member.
 
 use std::collections::BTreeSet;
 
@@ -22,7 +22,8 @@ use crate::group::context::{Context, Ticket};
 use crate::group::heartbeats::{Refused, sorted_names};
 use crate::group::records::{ClassicMemberValue, ConsumerMemberValue};
 
-/// Maximum number of member ids that a group remembers until their first use. A client uses its id immediately.
+/// Maximum number of member ids that a group remembers until their first use. A client uses its id
+/// immediately.
 const UNUSED_IDS_MAX: usize = 100;
 
 impl ConsumerGroup {
@@ -73,9 +74,9 @@ impl ConsumerGroup {
         let preferred = request.protocols.first().cloned().ok_or(ErrorCode::InconsistentGroupProtocol)?;
         let subscription = consumer_protocol::subscription(&preferred.metadata);
         let subscription = subscription.map_err(|_| ErrorCode::UnknownServerError)?;
-        // Kafka accepts any member id here. A removed member may still have partitions that now belong to others, so
-        // it must drop them first. But franz-go drops only its id and keeps the partitions until it has synced:
-        // it would be refused again and again. So a new id is accepted with any partitions.
+        // Kafka accepts any member id here. A removed member may still have partitions that now belong to
+        // others, so it must drop them first. But franz-go drops only its id and keeps the partitions until
+        // it has synced: it would be refused again and again. So a new id is accepted with any partitions.
         let is_new_id = has_no_id || self.unused_ids.contains(&id);
         if !is_new_id && !self.members.contains_key(&id) && !subscription.owned.is_empty() {
             return Err(ErrorCode::UnknownMemberId);
@@ -111,7 +112,8 @@ impl ConsumerGroup {
         })
     }
 
-    /// Remembers an id that the client gets with MEMBER_ID_REQUIRED. Forgets the oldest one if there are too many.
+    /// Remembers an id that the client gets with MEMBER_ID_REQUIRED. Forgets the oldest one if there are too
+    /// many.
     fn add_unused_id(&mut self, id: Name) {
         if self.unused_ids.len() >= UNUSED_IDS_MAX {
             self.unused_ids.pop_front();

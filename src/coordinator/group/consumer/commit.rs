@@ -1,7 +1,8 @@
 //! Whether a member may commit or fetch offsets.
 //!
 //! A commit may have an older epoch, because the member has not received its new one yet. It may then commit
-//! partitions that it has owned since that epoch. A zombie, whose partitions now belong to others, is refused.
+//! partitions that it has owned since that epoch. A zombie, whose partitions now belong to others, is
+//! refused.
 
 use ketcd_base::types::TopicId;
 use ketcd_protocol::error::ErrorCode;
@@ -13,8 +14,9 @@ use crate::group::command::{CommitTopic, OffsetCommit, OffsetFetch};
 impl ConsumerGroup {
     /// Whether the commit is allowed, apart from the checks per partition.
     ///
-    /// Errors: UNKNOWN_MEMBER_ID; for an epoch that is too new STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION for a classic member;
-    /// UNSUPPORTED_VERSION if the response would be STALE_MEMBER_EPOCH but the request version does not support it.
+    /// Errors: UNKNOWN_MEMBER_ID; for an epoch that is too new STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION for
+    /// a classic member; UNSUPPORTED_VERSION if the response would be STALE_MEMBER_EPOCH but the request
+    /// version does not support it.
     pub fn check_commit(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
         if self.is_admin_commit(request) {
             return Ok(());
@@ -29,8 +31,8 @@ impl ConsumerGroup {
         Ok(())
     }
 
-    /// Whether one partition of an allowed commit may be written: with an old epoch, only if the member has owned it
-    /// since then.
+    /// Whether one partition of an allowed commit may be written: with an old epoch, only if the member has
+    /// owned it since then.
     pub fn check_partition(&self, request: &OffsetCommit, topic: TopicId, partition: i32) -> ErrorCode {
         if self.is_admin_commit(request) {
             return ErrorCode::None;
@@ -47,9 +49,11 @@ impl ConsumerGroup {
         }
     }
 
-    /// Whether a commit in a transaction is allowed, with all its partitions. Producers of old versions do not send the member.
+    /// Whether a commit in a transaction is allowed, with all its partitions. Producers of old versions do
+    /// not send the member.
     ///
-    /// Errors: UNKNOWN_MEMBER_ID; for a wrong epoch as [`ConsumerGroup::check_commit`], or ILLEGAL_GENERATION in versions without that.
+    /// Errors: UNKNOWN_MEMBER_ID; for a wrong epoch as [`ConsumerGroup::check_commit`], or ILLEGAL_GENERATION
+    /// in versions without that.
     pub fn check_commit_in_transaction(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
         let is_anonymous =
             request.generation == -1 && request.member.is_empty() && request.instance.is_none();

@@ -1,4 +1,5 @@
-//! ConsumerGroupHeartbeat: a member joins, renews its session, changes its subscription or reconciles its assignment.
+//! ConsumerGroupHeartbeat: a member joins, renews its session, changes its subscription or reconciles its
+//! assignment.
 
 use super::ConsumerGroup;
 use super::admit::Admitted;
@@ -18,8 +19,8 @@ impl ConsumerGroup {
     /// Handles a join or a regular heartbeat.
     ///
     /// # Cost
-    /// O(log members) if nothing changes. A change costs O(subscription and partitions of the member), and O(group) if
-    /// it needs a new target.
+    /// O(log members) if nothing changes. A change costs O(subscription and partitions of the member), and
+    /// O(group) if it needs a new target.
     pub fn heartbeat(
         &mut self,
         context: &mut Context<'_>,
@@ -39,7 +40,8 @@ impl ConsumerGroup {
         Ok((group, response))
     }
 
-    /// The group that replaces a classic one, which is empty or can be upgraded, when a member of the new protocol joins.
+    /// The group that replaces a classic one, which is empty or can be upgraded, when a member of the new
+    /// protocol joins.
     pub fn upgraded(
         context: &mut Context<'_>,
         classic: &mut ClassicGroup,
@@ -97,8 +99,9 @@ impl ConsumerGroup {
         self.respond(context, request, &id)
     }
 
-    /// Contains the assignment if the member may not have it: it joins, sends its full state, or has not acknowledged it. Kafka sends a
-    /// change only once, but after a failed heartbeat librdkafka does not ask again, and would never read its new partitions.
+    /// Contains the assignment if the member may not have it: it joins, sends its full state, or has not
+    /// acknowledged it. Kafka sends a change only once, but after a failed heartbeat librdkafka does not ask
+    /// again, and would never read its new partitions.
     fn respond(&self, context: &Context<'_>, request: &ConsumerGroupHeartbeat, id: &Name) -> Response {
         let is_full = request.rebalance_timeout_ms != -1
             && (request.topic_names.is_some() || request.topic_regex.is_some())
@@ -116,8 +119,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// A static member comes back with another member id or in the other protocol: it takes over the state of the old
-    /// member.
+    /// A static member comes back with another member id or in the other protocol: it takes over the state of
+    /// the old member.
     pub(super) fn replace_static(&mut self, context: &mut Context<'_>, instance: &str, id: &Name) {
         let Some(before) = self.static_member(instance).cloned() else { return };
         let target = self.targets.get(&before.id).cloned().unwrap_or_default();
@@ -132,8 +135,9 @@ impl ConsumerGroup {
     }
 }
 
-/// The member's metadata updated from the request; `None` if nothing changed. A heartbeat omits unchanged fields. A join
-/// has all fields: a static member that returns without a pattern, for example, does not keep its earlier one.
+/// The member's metadata updated from the request; `None` if nothing changed. A heartbeat omits unchanged
+/// fields. A join has all fields: a static member that returns without a pattern, for example, does not keep
+/// its earlier one.
 fn changed(known: Option<&Member>, request: &ConsumerGroupHeartbeat) -> Option<ConsumerMemberValue> {
     let topic_names = request.topic_names.clone().map(sorted_names);
     let before = match known {

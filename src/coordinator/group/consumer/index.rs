@@ -1,5 +1,5 @@
-//! Indexes over the members of a group, so that common lookups do not visit all members. Only [`super::replay`]
-//! updates them, one member at a time.
+//! Indexes over the members of a group, so that common lookups do not visit all members. Only
+//! [`super::replay`] updates them, one member at a time.
 
 use std::collections::BTreeMap;
 
@@ -9,14 +9,16 @@ use super::member::{Member, Owned};
 use crate::group::command::Name;
 use crate::group::counts::{self, Counts};
 
-/// The indexes of a group. Adding or removing a member costs O((subscriptions + partitions of the member) log group).
+/// The indexes of a group. Adding or removing a member costs O((subscriptions + partitions of the member) log
+/// group).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
     /// Static members: instance id to member id.
     pub(super) statics: BTreeMap<Name, Name>,
     /// The owner of each partition: no other member may get it.
     owners: BTreeMap<TopicId, BTreeMap<i32, Name>>,
-    /// Subscribed topics: the number of members that subscribe by name, plus one for each pattern that matches.
+    /// Subscribed topics: the number of members that subscribe by name, plus one for each pattern that
+    /// matches.
     pub(super) topics: Counts,
     /// Number of members that subscribe to each pattern.
     pub(super) patterns: Counts,

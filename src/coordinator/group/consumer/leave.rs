@@ -1,5 +1,5 @@
-//! Removal of members: they leave, an admin client removes them, or they are fenced because their session or rebalance
-//! timeout expired.
+//! Removal of members: they leave, an admin client removes them, or they are fenced because their session or
+//! rebalance timeout expired.
 
 use ketcd_base::types::Millis;
 
@@ -18,7 +18,8 @@ impl ConsumerGroup {
     /// Runs after the shard was loaded: restarts session and rebalance deadlines.
     pub fn loaded(&mut self, context: &mut Context<'_>) {
         self.image_changed();
-        // A new coordinator does not know when the last member left. Offsets must expire although coordinators change every day.
+        // A new coordinator does not know when the last member left. Offsets must expire although
+        // coordinators change every day.
         let expired = context.settings.offsets_retention_ms.saturating_sub(KEPT_AFTER_LOAD_MS).max(0);
         self.empty_since = context.now.wall_ms.saturating_sub(expired);
         for member in self.members.keys() {
@@ -69,8 +70,9 @@ impl ConsumerGroup {
         context.timers.cancel(&TimerKey::ConsumerRebalance(self.group.clone(), id.clone()));
     }
 
-    /// Removes members permanently; `gone` contains existing members, each once. If only classic members remain and
-    /// the policy allows it, the group becomes a classic one instead (see [`ConsumerGroup::downgraded`]).
+    /// Removes members permanently; `gone` contains existing members, each once. If only classic members
+    /// remain and the policy allows it, the group becomes a classic one instead (see
+    /// [`ConsumerGroup::downgraded`]).
     pub(super) fn remove_members(&mut self, context: &mut Context<'_>, gone: Vec<Name>) {
         if gone.is_empty() {
             return;

@@ -1,4 +1,5 @@
-//! A member of a consumer group: its subscription and its reconciliation state (Kafka's `ConsumerGroupMember`).
+//! A member of a consumer group: its subscription and its reconciliation state (Kafka's
+//! `ConsumerGroupMember`).
 
 use std::collections::BTreeMap;
 
@@ -12,10 +13,12 @@ pub(super) const LEAVE: i32 = -1;
 /// Epoch of a heartbeat with which a static member leaves temporarily, and its epoch until it rejoins.
 pub(super) const LEAVE_STATIC: i32 = -2;
 
-/// Owned partitions, each with the member epoch at which it was assigned: commits with older epochs are refused.
+/// Owned partitions, each with the member epoch at which it was assigned: commits with older epochs are
+/// refused.
 pub(super) type Owned = BTreeMap<TopicId, BTreeMap<i32, i32>>;
 
-/// Reconciliation state, with its number in records (`org.apache.kafka.coordinator.group.modern.MemberState`).
+/// Reconciliation state, with its number in records
+/// (`org.apache.kafka.coordinator.group.modern.MemberState`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum MemberState {
     /// It has all partitions of its target that it can have.

@@ -1,11 +1,13 @@
-//! Converts a group from one protocol to the other while its members stay connected (KIP-848, "online migration").
+//! Converts a group from one protocol to the other while its members stay connected (KIP-848, "online
+//! migration").
 //!
-//! **Upgrade**: a member of the new protocol joins a classic group of consumers. The classic members keep their
-//! subscriptions and assignments, with their generation as epoch. Their parked requests are answered with
-//! REBALANCE_IN_PROGRESS. From then on their heartbeats show when they have to join again ([`super::classic_member`]).
+//! **Upgrade**: a member of the new protocol joins a classic group of consumers. The classic members keep
+//! their subscriptions and assignments, with their generation as epoch. Their parked requests are answered
+//! with REBALANCE_IN_PROGRESS. From then on their heartbeats show when they have to join again
+//! ([`super::classic_member`]).
 //!
-//! **Downgrade**: the last member of the new protocol leaves, dies, or (if static) comes back as a classic member. The
-//! others become members of a classic group, with their owned partitions, and rebalance.
+//! **Downgrade**: the last member of the new protocol leaves, dies, or (if static) comes back as a classic
+//! member. The others become members of a classic group, with their owned partitions, and rebalance.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -33,8 +35,8 @@ pub(super) enum PendingConversion {
         /// Except these members.
         without: Vec<Name>,
     },
-    /// The group was empty and a classic member joined. The classic group exists and the tombstones of this group are
-    /// written.
+    /// The group was empty and a classic member joined. The classic group exists and the tombstones of this
+    /// group are written.
     Replaced(Box<ClassicGroup>),
 }
 
@@ -48,8 +50,8 @@ pub(super) struct Upgrade {
 /// Why a classic group cannot be upgraded.
 type UpgradeError = &'static str;
 const MALFORMED: UpgradeError = "the embedded consumer protocol is malformed";
-const CUSTOM_ASSIGNOR: UpgradeError = "an unsupported custom assignor is in use. Please refer to the documentation or switch to a default \
-assignor before re-attempting the upgrade";
+const CUSTOM_ASSIGNOR: UpgradeError = "an unsupported custom assignor is in use. Please refer to the \
+    documentation or switch to a default assignor before re-attempting the upgrade";
 
 impl Upgrade {
     /// Converts `classic` when a member of the new protocol joins it. An empty group is simply replaced.
@@ -78,7 +80,8 @@ impl Upgrade {
         }
     }
 
-    /// Ends `classic`: answers its requests, cancels its deadlines and deletes its record. Returns the new group.
+    /// Ends `classic`: answers its requests, cancels its deadlines and deletes its record. Returns the new
+    /// group.
     pub(super) fn carry_out(self, context: &mut Context<'_>, classic: &mut ClassicGroup) -> ConsumerGroup {
         let Self { mut group, records } = self;
         let is_settled = match classic.state() {
@@ -94,8 +97,9 @@ impl Upgrade {
         for member in group.members.keys() {
             group.arm_session(context, member);
         }
-        // This needs a new target even if the joining member has the same subscription (a returning static member): a
-        // rebalance was in progress, or a topic has new partitions that the classic leader had not seen yet.
+        // This needs a new target even if the joining member has the same subscription (a returning static
+        // member): a rebalance was in progress, or a topic has new partitions that the classic leader had not
+        // seen yet.
         if !is_settled || !group.assigns_all_partitions(context.image) {
             group.bump_epoch(context, group.metadata_hash);
         }
@@ -184,8 +188,9 @@ impl UpgradedMember {
         Ok(Self { metadata, assigned, claimed })
     }
 
-    /// The member may not have revoked partitions that it claims beyond its assignment, so no other member may get
-    /// them before it joins again. Kafka uses the assignment alone and may reassign such a partition immediately.
+    /// The member may not have revoked partitions that it claims beyond its assignment, so no other member
+    /// may get them before it joins again. Kafka uses the assignment alone and may reassign such a partition
+    /// immediately.
     fn current(self, epoch: i32) -> Current {
         let at_epoch = |partitions: Partitions| -> Owned {
             let of = |(topic, indexes): (_, BTreeSet<i32>)| {
@@ -232,8 +237,8 @@ impl ConsumerGroup {
         topics.all(|topic| targeted.get(&topic.id).copied().unwrap_or_default() >= topic.partitions.len())
     }
 
-    /// If all remaining members use the classic protocol and the policy allows it: returns the classic group that
-    /// replaces this one, and writes its records.
+    /// If all remaining members use the classic protocol and the policy allows it: returns the classic group
+    /// that replaces this one, and writes its records.
     pub fn downgraded(&mut self, context: &mut Context<'_>) -> Option<ClassicGroup> {
         match self.conversion.take()? {
             PendingConversion::Replaced(classic) => Some(*classic),
@@ -249,8 +254,8 @@ impl ConsumerGroup {
         remain > 0 && classic == remain && may_downgrade(context, remain)
     }
 
-    /// Whether no member of the new protocol remains once `member` comes back as a classic one, and the policy allows
-    /// a downgrade.
+    /// Whether no member of the new protocol remains once `member` comes back as a classic one, and the
+    /// policy allows a downgrade.
     pub(super) fn can_downgrade_with(&self, context: &Context<'_>, member: &Member) -> bool {
         !member.is_classic()
             && self.index.classic + 1 == self.members.len()
@@ -266,9 +271,9 @@ impl ConsumerGroup {
             let known = classic_member(context.image, member, protocol.as_deref())?;
             Some((member.id.clone(), known))
         });
-        // A generation without a leader rebalances, also after a change of coordinators. If a static member replaced the
-        // last consumer member, Kafka makes a member the leader without a rebalance. But that client does not know it, so
-        // no client would detect new partitions.
+        // A generation without a leader rebalances, also after a change of coordinators. If a static member
+        // replaced the last consumer member, Kafka makes a member the leader without a rebalance. But that
+        // client does not know it, so no client would detect new partitions.
         let mut classic = ClassicGroup::assembled(
             self.group.clone(),
             self.epoch,
@@ -288,8 +293,8 @@ fn may_downgrade(context: &Context<'_>, members: usize) -> bool {
     context.settings.consumer_downgrade && members <= context.settings.max_size
 }
 
-/// The member keeps its owned partitions and gets the rest of its target by the rebalance. (Kafka gives it the whole
-/// target, parts of which another member may still own.)
+/// The member keeps its owned partitions and gets the rest of its target by the rebalance. (Kafka gives it
+/// the whole target, parts of which another member may still own.)
 fn classic_member(image: &ClusterImage, member: &Member, protocol: Option<&str>) -> Option<classic::Member> {
     let metadata = &member.metadata;
     let classic = metadata.classic.clone()?;

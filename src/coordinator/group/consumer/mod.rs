@@ -1,23 +1,25 @@
 //! A consumer group of KIP-848: the server assigns the partitions, members get them by heartbeats (Kafka's
 //! `ConsumerGroup` and the consumer half of its `GroupMetadataManager`).
 //!
-//! There are three epochs. The *group epoch* increases when the subscriptions or the metadata of the subscribed topics
-//! change. The *assignment epoch* is the group epoch of the latest target assignment ([`target`]). The *member epoch*
-//! advances when a member has revoked the partitions that the target takes from it ([`reconcile`]). A partition goes
-//! to its new owner only after the old one has confirmed the revocation, is fenced, or has left.
+//! There are three epochs. The *group epoch* increases when the subscriptions or the metadata of the
+//! subscribed topics change. The *assignment epoch* is the group epoch of the latest target assignment
+//! ([`target`]). The *member epoch* advances when a member has revoked the partitions that the target takes
+//! from it ([`reconcile`]). A partition goes to its new owner only after the old one has confirmed the
+//! revocation, is fenced, or has left.
 //!
-//! Every step changes the state by applying the records that it writes ([`replay`]), so that a replay of the log gives
-//! the same state.
+//! Every step changes the state by applying the records that it writes ([`replay`]), so that a replay of the
+//! log gives the same state.
 //!
-//! Members of the classic protocol may be in such a group too ([`classic_member`]). [`migrate`] converts groups
-//! between the protocols.
+//! Members of the classic protocol may be in such a group too ([`classic_member`]). [`migrate`] converts
+//! groups between the protocols.
 //!
 //! Differences from Kafka:
 //! - members that have not reached their target get a shorter heartbeat interval ([`times`]), so that
 //!   rebalances finish in a fraction of the configured interval;
-//! - a target delayed by `group.consumer.assignment.interval.ms` is computed when the interval ends, not at the next
-//!   heartbeat;
-//! - a pattern is resolved in the heartbeat that sends it, so that the first response already contains the assignment;
+//! - a target delayed by `group.consumer.assignment.interval.ms` is computed when the interval ends, not at
+//!   the next heartbeat;
+//! - a pattern is resolved in the heartbeat that sends it, so that the first response already contains the
+//!   assignment;
 //! - the offsets of an empty group are kept for the whole retention after the last member left.
 //!
 //! No request is parked: each one is answered in its own step.
@@ -68,7 +70,8 @@ pub struct ConsumerGroup {
     empty_since: Millis,
     /// The members by id.
     members: BTreeMap<Name, Member>,
-    /// Member ids that classic clients received but have not used yet (KIP-394), the oldest first. Not in the log.
+    /// Member ids that classic clients received but have not used yet (KIP-394), the oldest first. Not in the
+    /// log.
     unused_ids: VecDeque<Name>,
     /// The target by member.
     targets: BTreeMap<Name, Partitions>,

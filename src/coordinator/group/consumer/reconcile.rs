@@ -9,9 +9,9 @@
 //!            +-------> Unreleased --others gave it up----+   (at the target's epoch, with what is free so far)
 //! ```
 //!
-//! A partition goes to its new owner only when no member has it as assigned or pending revocation (rule G3). So a
-//! member first revokes the partitions that the target takes from it, at its old epoch. It advances to the target's
-//! epoch after it has confirmed the revocation.
+//! A partition goes to its new owner only when no member has it as assigned or pending revocation (rule G3).
+//! So a member first revokes the partitions that the target takes from it, at its old epoch. It advances to
+//! the target's epoch after it has confirmed the revocation.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -81,8 +81,8 @@ impl<F: Fn(TopicId, i32) -> bool> Reconciliation<'_, F> {
         }
     }
 
-    /// The next step from the present assignment to the target. The member stays at `epoch` while it must revoke
-    /// partitions.
+    /// The next step from the present assignment to the target. The member stays at `epoch` while it must
+    /// revoke partitions.
     fn next(&self, current: &Current, epoch: i32) -> Current {
         let nothing = (BTreeSet::new(), BTreeMap::new());
         let mut kept = Owned::new();

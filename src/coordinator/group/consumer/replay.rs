@@ -1,4 +1,5 @@
-//! Applies records to a group. Steps also write through [`ConsumerGroup::write`], so that log and memory stay equal.
+//! Applies records to a group. Steps also write through [`ConsumerGroup::write`], so that log and memory stay
+//! equal.
 
 use super::ConsumerGroup;
 use super::member::{Current, Member};

@@ -18,8 +18,8 @@ use crate::group::regex::{TopicPattern, metadata_hash};
 const REFRESH_MIN_MS: Millis = 10_000;
 
 impl ConsumerGroup {
-    /// Writes changed metadata of a member, and the topics that its new pattern `matched`. Returns whether its
-    /// subscription changed.
+    /// Writes changed metadata of a member, and the topics that its new pattern `matched`. Returns whether
+    /// its subscription changed.
     pub(super) fn set_metadata(
         &mut self,
         context: &mut Context<'_>,
@@ -50,8 +50,8 @@ impl ConsumerGroup {
         }
     }
 
-    /// Checks the subscribed topics if the image or the subscriptions changed, and bumps the group epoch if they
-    /// differ. Always bumps it if `subscription_changed`, and for the first member of a group.
+    /// Checks the subscribed topics if the image or the subscriptions changed, and bumps the group epoch if
+    /// they differ. Always bumps it if `subscription_changed`, and for the first member of a group.
     pub(super) fn follow_topics(&mut self, context: &mut Context<'_>, subscription_changed: bool) {
         let bump = subscription_changed || self.epoch == 0;
         if !bump && !self.is_stale {
@@ -82,9 +82,9 @@ impl ConsumerGroup {
         names.filter_map(|name| image.topic(name)).map(|topic| topic.id).collect()
     }
 
-    /// Resolves the patterns again if topics may have changed or the refresh interval has passed, at most once per
-    /// `REFRESH_MIN_MS`. As in Kafka, they match the topics that are `visible` to the member whose heartbeat this is. Returns whether a pattern
-    /// matches other topics than before.
+    /// Resolves the patterns again if topics may have changed or the refresh interval has passed, at most
+    /// once per `REFRESH_MIN_MS`. As in Kafka, they match the topics that are `visible` to the member whose
+    /// heartbeat this is. Returns whether a pattern matches other topics than before.
     ///
     /// # Cost
     /// If it runs: one match per pattern of the group and topic of the cluster.

@@ -1,5 +1,5 @@
-//! The target assignment of a group epoch (Kafka's `TargetAssignmentBuilder`), and the reconciliation of a member with
-//! it.
+//! The target assignment of a group epoch (Kafka's `TargetAssignmentBuilder`), and the reconciliation of a
+//! member with it.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -20,8 +20,8 @@ use crate::group::records::{ConsumerRecord, TargetAssignmentEpochValue};
 type Subscription<'a> = (&'a [Name], Option<&'a Name>);
 
 impl ConsumerGroup {
-    /// Computes the target of the group epoch, if it is missing and the assignment interval allows it. Otherwise sets
-    /// a deadline for it.
+    /// Computes the target of the group epoch, if it is missing and the assignment interval allows it.
+    /// Otherwise sets a deadline for it.
     pub(super) fn maybe_assign(&mut self, context: &mut Context<'_>) {
         if self.state() == GroupState::Assigning && self.assignment_wait_ms(context) == 0 {
             let target = self.compute_target(context);
@@ -39,7 +39,8 @@ impl ConsumerGroup {
         assign(&assignor, &spec).unwrap_or_else(|| self.targets.clone())
     }
 
-    /// The assignor that most members request, else the broker's default. The first by name if there is a tie.
+    /// The assignor that most members request, else the broker's default. The first by name if there is a
+    /// tie.
     pub(super) fn assignor(&self, settings: &GroupConfig) -> Name {
         let wished =
             self.index.assignors.iter().filter(|(name, _)| settings.consumer_assignors.contains(name));

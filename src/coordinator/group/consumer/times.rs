@@ -1,5 +1,5 @@
-//! The deadlines of a group, and its effective configuration: the broker's values with the group's overrides, within
-//! the broker's bounds.
+//! The deadlines of a group, and its effective configuration: the broker's values with the group's overrides,
+//! within the broker's bounds.
 
 use ketcd_base::types::Millis;
 use ketcd_config::Range;
@@ -22,8 +22,8 @@ impl ConsumerGroup {
         context.timers.set(key, context.now.elapsed_ms + Millis::from(timeout_ms.max(0)));
     }
 
-    /// Sets the revocation deadline of `member` if it must revoke partitions, else cancels it. Classic members have
-    /// another deadline.
+    /// Sets the revocation deadline of `member` if it must revoke partitions, else cancels it. Classic
+    /// members have another deadline.
     pub(super) fn arm_rebalance(&self, context: &mut Context<'_>, member: &Name) {
         let Some(known) = self.members.get(member).filter(|known| !known.is_classic()) else { return };
         let key = TimerKey::ConsumerRebalance(self.group.clone(), member.clone());

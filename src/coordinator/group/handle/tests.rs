@@ -133,7 +133,8 @@ async fn join_is_answered_when_its_deadline_expires() {
     timers.abort();
 }
 
-/// The state of the shard would be dropped and loaded again with every new member, and with every deleted topic.
+/// The state of the shard would be dropped and loaded again with every new member, and with every deleted
+/// topic.
 #[tokio::test]
 async fn new_members_and_deleted_topics_wait_until_enough_replicas_are_in_sync() {
     let log = MemoryLog::new();

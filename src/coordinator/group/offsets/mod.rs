@@ -1,7 +1,7 @@
 //! Committed offsets of the groups of a shard.
 //!
-//! Live requests and replay use the same changes: [`Offsets::replay`] and [`Offsets::replay_marker`]. The groups check
-//! who may commit; this module limits size and retention and answers fetches.
+//! Live requests and replay use the same changes: [`Offsets::replay`] and [`Offsets::replay_marker`]. The
+//! groups check who may commit; this module limits size and retention and answers fetches.
 
 pub mod backup;
 mod names;
@@ -35,8 +35,8 @@ pub enum OffsetExpiration {
     /// They do not expire: the group is in use, or the topics of its members are unknown.
     InUse,
     SinceCommit,
-    /// Each from this time (wall clock), when the group became empty, or from its own commit if that is later. (Kafka
-    /// uses only the time for classic groups, and only the commits for consumer groups.)
+    /// Each from this time (wall clock), when the group became empty, or from its own commit if that is
+    /// later. (Kafka uses only the time for classic groups, and only the commits for consumer groups.)
     Since(Millis),
 }
 
@@ -54,7 +54,8 @@ pub struct Offsets {
 }
 
 impl Offsets {
-    /// Applies a record of the log. With `transaction`, an offset only counts once this producer's transaction is committed.
+    /// Applies a record of the log. With `transaction`, an offset only counts once this producer's
+    /// transaction is committed.
     pub fn replay(
         &mut self,
         group: &Name,
@@ -96,8 +97,8 @@ impl Offsets {
         self.table.has_group(group) || self.pending.of_group(group).next().is_some()
     }
 
-    /// Writes the allowed offsets. The others get OFFSET_METADATA_TOO_LARGE or the error that `check` returns for the
-    /// partition.
+    /// Writes the allowed offsets. The others get OFFSET_METADATA_TOO_LARGE or the error that `check` returns
+    /// for the partition.
     pub fn commit(
         &mut self,
         context: &mut Context<'_>,
@@ -111,7 +112,8 @@ impl Offsets {
         response
     }
 
-    /// Returns `None` if the producer's transaction is known to be ongoing, else the number of the verification that is needed.
+    /// Returns `None` if the producer's transaction is known to be ongoing, else the number of the
+    /// verification that is needed.
     ///
     /// Errors: INVALID_PRODUCER_EPOCH if a newer epoch of the producer has an open transaction.
     pub fn verify(
@@ -122,8 +124,8 @@ impl Offsets {
         self.pending.verify(producer, verification)
     }
 
-    /// Writes the offsets as a part of the producer's transaction, which must be verified. The step must have no other records. Offsets
-    /// with too much metadata get OFFSET_METADATA_TOO_LARGE.
+    /// Writes the offsets as a part of the producer's transaction, which must be verified. The step must have
+    /// no other records. Offsets with too much metadata get OFFSET_METADATA_TOO_LARGE.
     pub fn commit_in_transaction(
         &mut self,
         context: &mut Context<'_>,
@@ -134,8 +136,9 @@ impl Offsets {
         self.write_all(context, request, Some(producer), |_, _| ErrorCode::None)
     }
 
-    /// Writes the marker of a transaction, unless it is a repetition. Returns INVALID_PRODUCER_EPOCH if the marker does not
-    /// belong to the open transaction, TRANSACTION_COORDINATOR_FENCED if its coordinator was replaced.
+    /// Writes the marker of a transaction, unless it is a repetition. Returns INVALID_PRODUCER_EPOCH if the
+    /// marker does not belong to the open transaction, TRANSACTION_COORDINATOR_FENCED if its coordinator was
+    /// replaced.
     pub fn end_transaction(&mut self, context: &mut Context<'_>, request: &EndTransaction) -> ErrorCode {
         let EndTransaction { producer, marker, has_new_epoch } = *request;
         match self.pending.check_marker(producer, marker, has_new_epoch) {
@@ -195,8 +198,8 @@ impl Offsets {
         responses
     }
 
-    /// The committed offsets; -1 if there is none, also if a deleted topic had the name. With [`OffsetFetch::require_stable`],
-    /// UNSTABLE_OFFSET_COMMIT for those that an open transaction may change.
+    /// The committed offsets; -1 if there is none, also if a deleted topic had the name. With
+    /// [`OffsetFetch::require_stable`], UNSTABLE_OFFSET_COMMIT for those that an open transaction may change.
     pub fn fetch(&self, image: &ClusterImage, request: &OffsetFetch) -> Vec<FetchedOffsets> {
         let Some(requested) = &request.topics else { return self.fetch_all(image, request) };
         let fetched = |topic: &OffsetFetchTopic| {
@@ -244,8 +247,8 @@ impl Offsets {
         FetchedOffset { index, offset, leader_epoch, metadata: entry.metadata(), error: ErrorCode::None }
     }
 
-    /// Deletes offsets of topics without subscribers; returns GROUP_SUBSCRIBED_TO_TOPIC for topics that the group
-    /// `reads`.
+    /// Deletes offsets of topics without subscribers; returns GROUP_SUBSCRIBED_TO_TOPIC for topics that the
+    /// group `reads`.
     pub fn delete(
         &mut self,
         context: &mut Context<'_>,
@@ -283,9 +286,9 @@ impl Offsets {
         }
     }
 
-    /// Deletes expired offsets of `group` for topics that no member `reads`. An offset with its own expire timestamp
-    /// (retention of OffsetCommit v2-4) expires then. One that an open transaction may change is kept. Returns whether none are left.
-    /// Stops at [`STEP_TOMBSTONES_MAX`] records.
+    /// Deletes expired offsets of `group` for topics that no member `reads`. An offset with its own expire
+    /// timestamp (retention of OffsetCommit v2-4) expires then. One that an open transaction may change is
+    /// kept. Returns whether none are left. Stops at [`STEP_TOMBSTONES_MAX`] records.
     pub fn expire(
         &mut self,
         context: &mut Context<'_>,
@@ -323,9 +326,9 @@ impl Offsets {
         !self.has_group(group)
     }
 
-    /// Deletes offsets of topics that are being deleted, and of topics that were recreated under the same name. Keeps
-    /// offsets of topics that are only missing in the image or can come back. Costs one lookup in the image per topic with offsets.
-    /// Returns whether [`STEP_TOMBSTONES_MAX`] left some for the next step.
+    /// Deletes offsets of topics that are being deleted, and of topics that were recreated under the same
+    /// name. Keeps offsets of topics that are only missing in the image or can come back. Costs one lookup in
+    /// the image per topic with offsets. Returns whether [`STEP_TOMBSTONES_MAX`] left some for the next step.
     pub fn forget_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
         if self.forget_pending_of_deleted_topics(context) {
             return true;
@@ -342,8 +345,8 @@ impl Offsets {
             let gone = |id| is_gone(image, &topic, if id == TopicId::ZERO { last_id } else { id });
             let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.result.records.len());
             let stale = self.table.of_topic(&topic).filter(|(_, _, entry)| gone(entry.topic_id));
-            // A tombstone would also delete a pending offset, which belongs to the present topic. And a deleted topic may come back,
-            // as may one that has vanished in a restore.
+            // A tombstone would also delete a pending offset, which belongs to the present topic. And a
+            // deleted topic may come back, as may one that has vanished in a restore.
             let mut are_kept = false;
             let stale = stale.filter(|(key, group, entry)| {
                 let is_kept = self.pending.contains(group, &topic, key.partition)
@@ -368,7 +371,8 @@ impl Offsets {
         false
     }
 
-    /// Copies an offset whose topic has come back under another name, unless the group has committed there already.
+    /// Copies an offset whose topic has come back under another name, unless the group has committed there
+    /// already.
     fn follow_renamed_topic(
         &mut self,
         context: &mut Context<'_>,
@@ -406,7 +410,8 @@ impl Offsets {
         present.map(|(group, topic, partition, entry)| (group, topic, partition, entry.offset))
     }
 
-    /// As [`Offsets::iter`], for at most `count` offsets after the key `last`. Returns the key for the next call, unless none was left.
+    /// As [`Offsets::iter`], for at most `count` offsets after the key `last`. Returns the key for the next
+    /// call, unless none was left.
     pub fn visit_after(
         &self,
         last: Option<OffsetKey>,
@@ -448,7 +453,8 @@ impl Offsets {
     }
 }
 
-/// Whether the topic with this name and id is being deleted, was recreated, or has another name now. `false` if unknown.
+/// Whether the topic with this name and id is being deleted, was recreated, or has another name now. `false`
+/// if unknown.
 fn is_gone(image: &ClusterImage, name: &str, id: TopicId) -> bool {
     match image.topics.get(&id) {
         Some(topic) => topic.deleting || topic.name.as_str() != name,

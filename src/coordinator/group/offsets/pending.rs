@@ -1,7 +1,7 @@
 //! Offsets of open transactions. They count when the commit marker of the transaction is written.
 //!
-//! The newest record of a partition wins, as in Kafka, which compares the positions of the records in the log. Here a value is removed as
-//! soon as a later record of its partition counts.
+//! The newest record of a partition wins, as in Kafka, which compares the positions of the records in the
+//! log. Here a value is removed as soon as a later record of its partition counts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -18,8 +18,8 @@ pub(super) type GroupPartition = (Name, Name, i32);
 
 /// Minimum number of producers whose verification is remembered. Older ones must be verified again.
 const VERIFYING: usize = 5_000;
-/// Minimum number of producers whose last coordinator is remembered. A replaced coordinator sends markers only for seconds, so only recent
-/// producers matter.
+/// Minimum number of producers whose last coordinator is remembered. A replaced coordinator sends markers
+/// only for seconds, so only recent producers matter.
 const COORDINATORS: usize = 50_000;
 
 /// Offsets of open transactions, and the transactions themselves.
@@ -28,7 +28,8 @@ pub(super) struct Pending {
     open: BTreeMap<ProducerId, Open>,
     /// By partition, the oldest first. No list is empty.
     values: BTreeMap<GroupPartition, Vec<(ProducerId, OffsetCommitValue)>>,
-    /// Producers whose transaction is being verified, each with the number of its verification. Not in the log.
+    /// Producers whose transaction is being verified, each with the number of its verification. Not in the
+    /// log.
     verifying: Recent<(ProducerEpoch, u64), VERIFYING>,
     /// The number of the latest verification.
     verifications: u64,
@@ -36,8 +37,8 @@ pub(super) struct Pending {
     coordinators: Recent<i32, COORDINATORS>,
 }
 
-/// A transaction without a marker in this partition of `__consumer_offsets`. It needs one even if later records have replaced all its
-/// offsets.
+/// A transaction without a marker in this partition of `__consumer_offsets`. It needs one even if later
+/// records have replaced all its offsets.
 #[derive(Debug)]
 struct Open {
     epoch: ProducerEpoch,
@@ -70,8 +71,9 @@ impl<V, const COUNT: usize> Recent<V, COUNT> {
 }
 
 impl Pending {
-    /// Returns `None` if the producer's transaction is known to be ongoing (rule T2), else the number of the verification that is needed. A
-    /// positive result counts only if no marker came in between: otherwise a delayed commit would open a transaction that never ends.
+    /// Returns `None` if the producer's transaction is known to be ongoing (rule T2), else the number of the
+    /// verification that is needed. A positive result counts only if no marker came in between: otherwise a
+    /// delayed commit would open a transaction that never ends.
     ///
     /// Errors: INVALID_PRODUCER_EPOCH if a newer epoch of the producer has an open transaction.
     pub(super) fn verify(
@@ -115,12 +117,14 @@ impl Pending {
         }
     }
 
-    /// Whether a marker must be written for the end of a transaction. If the transaction has no records here, its marker was written
-    /// before, or it never had any. Then only the first marker of a new coordinator is written: from then on, also after a failover of the
-    /// group coordinator, those of the earlier one are refused (rules T6 and T7).
+    /// Whether a marker must be written for the end of a transaction. If the transaction has no records here,
+    /// its marker was written before, or it never had any. Then only the first marker of a new coordinator is
+    /// written: from then on, also after a failover of the group coordinator, those of the earlier one are
+    /// refused (rules T6 and T7).
     ///
-    /// Errors: TRANSACTION_COORDINATOR_FENCED if a newer coordinator has written a marker. INVALID_PRODUCER_EPOCH if the marker does not
-    /// belong to the open transaction. With `has_new_epoch`, a transaction with the epoch of the marker is a later one.
+    /// Errors: TRANSACTION_COORDINATOR_FENCED if a newer coordinator has written a marker.
+    /// INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction. With `has_new_epoch`, a
+    /// transaction with the epoch of the marker is a later one.
     pub(super) fn check_marker(
         &self,
         producer: Producer,

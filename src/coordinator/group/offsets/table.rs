@@ -9,8 +9,8 @@ use super::names::Names;
 use crate::group::command::Name;
 use crate::group::records::OffsetCommitValue;
 
-/// Committed offsets by group, topic and partition. Operations on one offset cost O(log n) and allocate only for new
-/// names.
+/// Committed offsets by group, topic and partition. Operations on one offset cost O(log n) and allocate only
+/// for new names.
 #[derive(Debug, Default)]
 pub(super) struct Table {
     groups: Names<()>,

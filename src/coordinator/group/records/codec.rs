@@ -1,6 +1,8 @@
-//! The encoding of records: a key is its type and fields in the non-compact format; a value is its version and fields.
+//! The encoding of records: a key is its type and fields in the non-compact format; a value is its version
+//! and fields.
 //!
-//! Every version that Kafka 4.3 reads is read; the newest that it writes is written (`GroupCoordinatorRecordHelpers`).
+//! Every version that Kafka 4.3 reads is read; the newest that it writes is written
+//! (`GroupCoordinatorRecordHelpers`).
 
 use bytes::Bytes;
 use ketcd_protocol::codec::message::Wire;

@@ -1,4 +1,5 @@
-//! The records of `__consumer_offsets`, with the fields of Kafka's schemas (`kafka-group-coordinator`, `common/message/*.json` of 4.3.1).
+//! The records of `__consumer_offsets`, with the fields of Kafka's schemas (`kafka-group-coordinator`,
+//! `common/message/*.json` of 4.3.1).
 //!
 //! A value of `None` is a tombstone. Records of kinds that this broker does not support (streams groups) are
 //! kept by compaction and skipped by replay.
@@ -45,8 +46,8 @@ pub enum Record {
 pub enum ConsumerRecord {
     /// Key type 3.
     Group(Option<ConsumerGroupValue>),
-    /// Key type 4: the tombstone of records that releases before 4.1 wrote. The values are skipped, because they are
-    /// unused (KIP-1101).
+    /// Key type 4: the tombstone of records that releases before 4.1 wrote. The values are skipped, because
+    /// they are unused (KIP-1101).
     PartitionMetadata,
     /// Key type 5: a member, with its subscription and client data.
     Member(Name, Option<ConsumerMemberValue>),
@@ -75,8 +76,8 @@ impl ConsumerRecord {
 }
 
 message! {
-    /// A committed offset, written as version 4. Apache Kafka writes those that expire as version 1, which has no leader epoch
-    /// and topic id (`GroupCoordinatorRecordHelpers.newOffsetCommitRecord` of 4.3.1).
+    /// A committed offset, written as version 4. Apache Kafka writes those that expire as version 1, which
+    /// has no leader epoch and topic id (`GroupCoordinatorRecordHelpers.newOffsetCommitRecord` of 4.3.1).
     pub struct OffsetCommitValue {
         /// The next offset to consume.
         pub offset: i64,
@@ -88,8 +89,9 @@ message! {
         pub commit_timestamp: Millis,
         /// Id of the topic; the zero id if not known: then it counts for each topic of that name.
         pub topic_id: TopicId [4+, tag 0],
-        /// When it expires, if the client set a retention time; -1 if not. Only ketcd has the tag. Apache Kafka and earlier versions
-        /// of ketcd skip it, so there the offset expires by `offsets.retention.minutes`, like those of other clients.
+        /// When it expires, if the client set a retention time; -1 if not. Only ketcd has the tag. Apache
+        /// Kafka and earlier versions of ketcd skip it, so there the offset expires by
+        /// `offsets.retention.minutes`, like those of other clients.
         pub expire_timestamp: Millis [1, 4+, tag 10000] = -1,
     }
 
@@ -167,7 +169,8 @@ message! {
         pub epoch: i32,
         /// Its previous epoch, still accepted if the response with the new one was lost.
         pub previous_epoch: i32,
-        /// `org.apache.kafka.coordinator.group.modern.MemberState`: 0 stable, 1 unrevoked partitions, 2 unreleased partitions, 127 unknown.
+        /// `org.apache.kafka.coordinator.group.modern.MemberState`: 0 stable, 1 unrevoked partitions, 2
+        /// unreleased partitions, 127 unknown.
         pub state: i8,
         /// The partitions assigned to it, with the epoch of their assignment.
         pub assigned: Vec<OwnedPartitions>,
@@ -179,8 +182,8 @@ message! {
     pub struct OwnedPartitions {
         pub topic: TopicId,
         pub partitions: Vec<i32>,
-        /// Member epoch at which each was assigned, as long as `partitions`; empty if not known. Used to fence commits of
-        /// zombies.
+        /// Member epoch at which each was assigned, as long as `partitions`; empty if not known. Used to
+        /// fence commits of zombies.
         pub assignment_epochs: Vec<i32> [0+, tag 0],
     }
 

@@ -1,7 +1,9 @@
-//! Subscriptions by pattern, in RE2's syntax (KIP-848), and the hash of a group's subscribed topics (KIP-1101).
+//! Subscriptions by pattern, in RE2's syntax (KIP-848), and the hash of a group's subscribed topics
+//! (KIP-1101).
 //!
-//! Kafka compiles patterns with RE2/J and requires a match of the *whole* topic name; internal topics match like all
-//! others. Like RE2, the `regex` crate is linear in the length of the name. [`re2`] translates the syntax differences.
+//! Kafka compiles patterns with RE2/J and requires a match of the *whole* topic name; internal topics match
+//! like all others. Like RE2, the `regex` crate is linear in the length of the name. [`re2`] translates the
+//! syntax differences.
 
 mod re2;
 
@@ -52,7 +54,8 @@ impl TopicPattern {
         self.0.is_match(topic.as_bytes())
     }
 
-    /// The names of the `visible` topics that match, ascending (`GroupMetadataManager.filterTopicDescribeAuthorizedTopics`).
+    /// The names of the `visible` topics that match, ascending
+    /// (`GroupMetadataManager.filterTopicDescribeAuthorizedTopics`).
     /// # Cost
     /// One match per topic of the cluster: some 10 ns per byte of name.
     pub fn resolve(&self, image: &ClusterImage, visible: &VisibleTopics) -> Result<Vec<Name>, TooManyTopics> {
@@ -77,13 +80,13 @@ fn reason(error: &::regex::Error) -> String {
     last.trim_start_matches("error: ").trim_end_matches('.').to_owned()
 }
 
-/// Hash of the metadata of a group's subscribed topics: id, name and number of partitions of each existing topic. 0 if
-/// there is none.
+/// Hash of the metadata of a group's subscribed topics: id, name and number of partitions of each existing
+/// topic. 0 if there is none.
 ///
-/// `names` in any order, without duplicates: the hash is the sum of the topic hashes, and never 0 if a topic exists.
-/// It is the same on every broker and in every version of ketcd. Kafka's hash (XXH3) differs, which costs a migrated
-/// group one additional epoch. Unlike Kafka's hash it excludes racks: a rack is known only while its broker is
-/// registered, so each restart of a broker would change every group.
+/// `names` in any order, without duplicates: the hash is the sum of the topic hashes, and never 0 if a topic
+/// exists. It is the same on every broker and in every version of ketcd. Kafka's hash (XXH3) differs, which
+/// costs a migrated group one additional epoch. Unlike Kafka's hash it excludes racks: a rack is known only
+/// while its broker is registered, so each restart of a broker would change every group.
 pub fn metadata_hash<'a>(image: &ClusterImage, names: impl IntoIterator<Item = &'a str>) -> i64 {
     let hashes = names.into_iter().filter_map(|name| image.topic(name)).map(|topic| topic_hash(topic));
     match hashes.fold((false, 0_u64), |(_, sum), hash| (true, sum.wrapping_add(hash))) {
@@ -92,9 +95,9 @@ pub fn metadata_hash<'a>(image: &ClusterImage, names: impl IntoIterator<Item = &
     }
 }
 
-/// 64-bit FNV-1a of a version byte, the topic's id, its name, a zero byte and its number of partitions, mixed as in
-/// splitmix64. Without the mixing, two topics that grow by one partition each could leave the sum unchanged, since the
-/// last byte changes an FNV hash only by ±prime.
+/// 64-bit FNV-1a of a version byte, the topic's id, its name, a zero byte and its number of partitions, mixed
+/// as in splitmix64. Without the mixing, two topics that grow by one partition each could leave the sum
+/// unchanged, since the last byte changes an FNV hash only by ±prime.
 fn topic_hash(topic: &TopicImage) -> u64 {
     const OFFSET_BASIS: u64 = 0xcbf2_9ce4_8422_2325;
     const PRIME: u64 = 0x0000_0100_0000_01b3;

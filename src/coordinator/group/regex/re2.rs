@@ -1,9 +1,9 @@
 //! Translates RE2's syntax to that of the `regex` crate.
 //!
 //! The differences are: `\Q..\E`, braces that are no repetition, doubled repetitions, flags, `\p{^Name}`, the
-//! repetition limit, octal numbers (`\123`), and in a class `[`, `&&`, `--` and `~~`, which are plain characters in
-//! RE2. Source: RE2's `syntax.txt`. The golden file of the `regex` tests contains the results of RE2/J for some
-//! hundred patterns.
+//! repetition limit, octal numbers (`\123`), and in a class `[`, `&&`, `--` and `~~`, which are plain
+//! characters in RE2. Source: RE2's `syntax.txt`. The golden file of the `regex` tests contains the results
+//! of RE2/J for some hundred patterns.
 
 use std::iter::Peekable;
 use std::str::Chars;
@@ -18,7 +18,8 @@ const POSIX_CLASSES: [&str; 14] = [
 /// Longer than any set of flags and any class name. A longer look-ahead would cost quadratic time.
 const LOOK_AHEAD: usize = 16;
 
-/// Translates `pattern` for the `regex` crate. Patterns that are invalid in both are left for that crate to refuse.
+/// Translates `pattern` for the `regex` crate. Patterns that are invalid in both are left for that crate to
+/// refuse.
 ///
 /// Returns the reason if RE2 refuses the pattern but the `regex` crate would accept it.
 pub fn translate(pattern: &str) -> Result<String, String> {
@@ -150,8 +151,8 @@ fn copy_to_closing_brace(rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     }
 }
 
-/// Handles an octal escape of at most three digits, after the backslash and `first`. A single digit other than `0`
-/// would be a back reference, which the crate refuses.
+/// Handles an octal escape of at most three digits, after the backslash and `first`. A single digit other
+/// than `0` would be a back reference, which the crate refuses.
 fn octal(first: char, rest: &mut Peekable<Chars<'_>>, out: &mut String) {
     let next = rest.peek().and_then(|c| c.to_digit(8));
     match (first.to_digit(8), next) {

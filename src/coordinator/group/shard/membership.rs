@@ -98,8 +98,8 @@ impl GroupShard {
                 return not_found(format!("Group {name} is not a consumer group."));
             }
             None if leaves => return not_found(format!("Consumer group {name} not found.")),
-            // The group was deleted or downgraded after the member's session ended. GROUP_ID_NOT_FOUND, Kafka's response, is
-            // fatal for its clients; with this one the member joins again.
+            // The group was deleted or downgraded after the member's session ended. GROUP_ID_NOT_FOUND,
+            // Kafka's response, is fatal for its clients; with this one the member joins again.
             _ if request.epoch != 0 => return Err(unknown_member(&request.member, name)),
             Some(Group::Classic(classic)) => ConsumerGroup::upgraded(context, classic, heartbeat)?,
             None => ConsumerGroup::created(context, heartbeat)?,
@@ -118,8 +118,8 @@ impl GroupShard {
     }
 }
 
-/// Whether a member id is too long for the key of a record. `protocol::guard` refuses such strings, but an id built
-/// from a client id may still be too long.
+/// Whether a member id is too long for the key of a record. `protocol::guard` refuses such strings, but an id
+/// built from a client id may still be too long.
 fn cannot_be_written(member: &Name) -> bool {
     member.len() > NAME_BYTES_MAX
 }

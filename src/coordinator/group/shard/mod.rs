@@ -56,8 +56,8 @@ macro_rules! any_kind {
     };
 }
 
-/// Delay until the next step if one step could not delete everything that is due, so that other requests can run in
-/// between.
+/// Delay until the next step if one step could not delete everything that is due, so that other requests can
+/// run in between.
 const SOON_MS: Millis = 1;
 
 /// The groups of one partition of `__consumer_offsets`.
@@ -327,7 +327,8 @@ impl GroupShard {
         ErrorCode::None
     }
 
-    /// Deletes expired offsets, and groups that have nothing left. Returns whether some are left for the next step.
+    /// Deletes expired offsets, and groups that have nothing left. Returns whether some are left for the next
+    /// step.
     fn expire(&mut self, context: &mut Context<'_>) -> bool {
         let mut gone = Vec::new();
         let mut is_full = false;

@@ -11,7 +11,8 @@ use crate::group::command::{
 use crate::group::context::Context;
 
 impl GroupShard {
-    /// The member is checked in the same step that writes the offsets, so that a fenced member cannot commit (rule G1).
+    /// The member is checked in the same step that writes the offsets, so that a fenced member cannot commit
+    /// (rule G1).
     pub(super) fn commit(&mut self, context: &mut Context<'_>, request: &OffsetCommit) -> PartitionErrors {
         let checked = match self.groups.get_mut(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
@@ -56,7 +57,8 @@ impl GroupShard {
         })
     }
 
-    /// Whether the member may commit in a transaction (`OffsetMetadataManager.validateTransactionalOffsetCommit`).
+    /// Whether the member may commit in a transaction
+    /// (`OffsetMetadataManager.validateTransactionalOffsetCommit`).
     fn check_in_transaction(&self, context: &Context<'_>, request: &OffsetCommit) -> Result<(), ErrorCode> {
         match self.groups.get(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
@@ -113,7 +115,8 @@ fn is_too_large(context: &Context<'_>, request: &OffsetCommit) -> bool {
 /// Maximum overhead of an offset record beside its names and metadata.
 const RECORD_OVERHEAD_BYTES: usize = 128;
 
-/// Maximum size of the records of a commit: the request contains a topic name once, but each record repeats it.
+/// Maximum size of the records of a commit: the request contains a topic name once, but each record repeats
+/// it.
 fn record_bytes_max(commit: &OffsetCommit) -> usize {
     let topics = commit.topics.iter().map(|topic| {
         let each = RECORD_OVERHEAD_BYTES + commit.group.len() + topic.name.len();

@@ -1,4 +1,5 @@
-//! ShareGroupHeartbeat: a member joins, renews its session, changes its subscription, gets its assignment, or leaves.
+//! ShareGroupHeartbeat: a member joins, renews its session, changes its subscription, gets its assignment, or
+//! leaves.
 
 use std::collections::BTreeSet;
 
@@ -42,7 +43,8 @@ pub fn validate(context: &Context<'_>, request: &ShareGroupHeartbeat) -> Result<
 }
 
 impl ShareGroup {
-    /// Handles a valid heartbeat. It costs O(size of the group) if the topics or the subscriptions have changed.
+    /// Handles a valid heartbeat. It costs O(size of the group) if the topics or the subscriptions have
+    /// changed.
     pub fn heartbeat(
         &mut self,
         context: &mut Context<'_>,
@@ -133,7 +135,8 @@ impl ShareGroup {
         has_resubscribed
     }
 
-    /// Bumps the group epoch if the subscriptions or their topics have changed, and initializes new partitions.
+    /// Bumps the group epoch if the subscriptions or their topics have changed, and initializes new
+    /// partitions.
     fn follow_topics(&mut self, context: &mut Context<'_>, has_resubscribed: bool) {
         let names = self.members.values().flat_map(|member| &member.metadata.topic_names);
         let names: BTreeSet<Name> = names.cloned().collect();
@@ -168,7 +171,8 @@ impl ShareGroup {
         self.write(context, ShareRecord::TargetEpoch(Some(value)));
     }
 
-    /// Gives a member its target, as far as it still subscribes to it. Returns whether its partitions have changed.
+    /// Gives a member its target, as far as it still subscribes to it. Returns whether its partitions have
+    /// changed.
     fn reconcile(&mut self, context: &mut Context<'_>, id: &Name, has_resubscribed: bool) -> bool {
         let Some(member) = self.members.get(id) else { return false };
         let before = &member.current;

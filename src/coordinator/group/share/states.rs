@@ -1,7 +1,9 @@
-//! The partitions of which the share coordinator has a state for the group, and the tasks that initialize and delete it.
+//! The partitions of which the share coordinator has a state for the group, and the tasks that initialize and
+//! delete it.
 //!
-//! A partition is *unsettled* in the log before a task creates or deletes its state. So, whatever fails, no state is forgotten, and no
-//! member gets a partition without one. Each initialization has its own group epoch as state epoch, which fences the earlier ones.
+//! A partition is *unsettled* in the log before a task creates or deletes its state. So, whatever fails, no
+//! state is forgotten, and no member gets a partition without one. Each initialization has its own group
+//! epoch as state epoch, which fences the earlier ones.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -48,7 +50,8 @@ impl States {
         self.initialized.get(&topic).and_then(BTreeSet::last).map_or(i32::MAX, |last| last.saturating_add(1))
     }
 
-    /// The partitions of a topic that are not initialized, with their start offsets. All records of an added partition are new to the group.
+    /// The partitions of a topic that are not initialized, with their start offsets. All records of an added
+    /// partition are new to the group.
     fn missing(&self, topic: &TopicImage) -> impl Iterator<Item = ((TopicId, i32), i64)> {
         let all = (0..).take(topic.partitions.len());
         let first_added = self.first_added(topic.id);
@@ -73,7 +76,8 @@ impl ShareGroup {
         &self.states.initialized
     }
 
-    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs. Otherwise the response follows later.
+    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs.
+    /// Otherwise the response follows later.
     pub fn alter_offsets(
         &mut self,
         context: &mut Context<'_>,
@@ -150,7 +154,8 @@ impl ShareGroup {
         self.initialize_if_idle(context, offsets);
     }
 
-    /// Initializes the partitions that were added to the group's topics. It does not wait for a member: the lag must count their records.
+    /// Initializes the partitions that were added to the group's topics. It does not wait for a member: the
+    /// lag must count their records.
     pub fn initialize_added_partitions(&mut self, context: &mut Context<'_>) {
         let image = context.image;
         let topics = self.states.initialized.keys().filter_map(|id| image.topic_by_id(*id));
@@ -177,7 +182,8 @@ impl ShareGroup {
         }
     }
 
-    /// A partition that is initialized stays so: if the task fails, it keeps its start offset or has the new one.
+    /// A partition that is initialized stays so: if the task fails, it keeps its start offset or has the new
+    /// one.
     fn initialize(
         &mut self,
         context: &mut Context<'_>,

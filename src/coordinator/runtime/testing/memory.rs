@@ -51,7 +51,8 @@ impl MemoryLog {
         self.0.seen.send_modify(|seen| seen.0 = end);
     }
 
-    /// Copies the log to the next leader, which has the first `count` batches. Only what is committed here is committed there.
+    /// Copies the log to the next leader, which has the first `count` batches. Only what is committed here is
+    /// committed there.
     pub fn taken_over(&self, count: usize, epoch: LeaderEpoch) -> Self {
         let next = Self::new();
         next.hold_commits();

@@ -1,4 +1,5 @@
-//! A shard in one leader epoch, without threads: the caller passes the time, lets the log commit, and carries out the tasks.
+//! A shard in one leader epoch, without threads: the caller passes the time, lets the log commit, and carries
+//! out the tasks.
 
 use std::time::Duration;
 

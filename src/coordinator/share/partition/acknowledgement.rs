@@ -71,7 +71,8 @@ impl Acknowledgements {
 }
 
 impl SharePartition {
-    /// Applies all acknowledgements, or none. Those below the start offset succeed without an effect, as in Kafka.
+    /// Applies all acknowledgements, or none. Those below the start offset succeed without an effect, as in
+    /// Kafka.
     pub fn acknowledge(&mut self, step: &Step, acknowledgements: &Acknowledgements) -> Result<(), Refused> {
         let start = self.progress.start();
         let open = acknowledgements.0.iter().filter(|(offsets, _)| offsets.end > start);

@@ -12,7 +12,8 @@ use crate::share::progress::{Delivery, RecordOutcome};
 #[derive(Debug, Clone)]
 pub struct LogBatch {
     pub offsets: Range<i64>,
-    /// False for markers, batches that compaction has emptied, and aborted records that the group does not read.
+    /// False for markers, batches that compaction has emptied, and aborted records that the group does not
+    /// read.
     pub is_deliverable: bool,
 }
 
@@ -91,14 +92,15 @@ impl Acquisition {
 }
 
 impl SharePartition {
-    /// The offset from which the log must be read for `acquisition`; `None` if it can get no more records now.
+    /// The offset from which the log must be read for `acquisition`; `None` if it can get no more records
+    /// now.
     pub fn next_to_read(&self, step: &Step, acquisition: &Acquisition) -> Option<i64> {
         let first = self.available(acquisition.next..i64::MAX).next()?.0.start;
         (!acquisition.is_complete() && first < self.limit(step)).then_some(first)
     }
 
-    /// Acquires the available records of `batch`, as far as the limits allow, and returns whether there were any. The log has no records
-    /// between `from` and the batch.
+    /// Acquires the available records of `batch`, as far as the limits allow, and returns whether there were
+    /// any. The log has no records between `from` and the batch.
     pub fn acquire(
         &mut self,
         step: &Step,
@@ -139,17 +141,19 @@ impl SharePartition {
         has_acquired
     }
 
-    /// Ends an acquisition. The offsets that it has skipped are stored with the acknowledgement of its records, or now if it has none.
+    /// Ends an acquisition. The offsets that it has skipped are stored with the acknowledgement of its
+    /// records, or now if it has none.
     pub const fn end_acquisition(&mut self, acquisition: &Acquisition) {
         if acquisition.has_archived && acquisition.acquired.is_empty() {
             self.version += 1;
         }
     }
 
-    /// No record from this offset on may be the first that is acquired of a batch. Those that were delivered before are below it, also if
-    /// the rules have changed since.
+    /// No record from this offset on may be the first that is acquired of a batch. Those that were delivered
+    /// before are below it, also if the rules have changed since.
     ///
-    /// Records that wait for their pause or for the dead-letter topic do not hold the others back, unless they are too many.
+    /// Records that wait for their pause or for the dead-letter topic do not hold the others back, unless
+    /// they are too many.
     fn limit(&self, step: &Step) -> i64 {
         let start = self.progress.start();
         let most = step.rules.locks_max;
@@ -176,7 +180,8 @@ impl SharePartition {
         without(self.in_delivery(offsets), &self.locks)
     }
 
-    /// Archives the available ones among offsets that have no record to deliver. Returns whether there were any.
+    /// Archives the available ones among offsets that have no record to deliver. Returns whether there were
+    /// any.
     fn archive(&mut self, offsets: Range<i64>) -> bool {
         let available: Vec<_> = self.available(offsets).collect();
         for (offsets, _) in &available {
@@ -198,8 +203,9 @@ where
         .flat_map(|(offsets, delivery)| taken.gaps(&offsets).map(|free| (free, delivery)).collect::<Vec<_>>())
 }
 
-/// For records of which half of the deliveries have failed: how many are delivered together, and without others. One of them may make its
-/// consumers fail, and must not take the rest with it. As in Kafka, the number halves with each delivery, and is 1 for the last.
+/// For records of which half of the deliveries have failed: how many are delivered together, and without
+/// others. One of them may make its consumers fail, and must not take the rest with it. As in Kafka, the
+/// number halves with each delivery, and is 1 for the last.
 fn throttled_batch_size(step: &Step, delivery: Delivery, batch: &LogBatch) -> Option<i64> {
     let deliveries_max = step.rules.deliveries_max;
     if delivery.count > 0 && delivery.count >= deliveries_max - 1 {

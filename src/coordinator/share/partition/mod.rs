@@ -1,11 +1,12 @@
 //! A share partition: the records of one partition in one share group, on the leader of the partition.
 //!
-//! A record is *available* until a member acquires it, and then locked for that member. The member accepts, rejects or releases it; a
-//! lock that expires is a release. A released record is available again, perhaps after a pause, unless it has reached the limit of deliveries.
-//! Such a record, or a rejected one, is *archiving* until it is in the group's dead-letter topic, if there is one.
+//! A record is *available* until a member acquires it, and then locked for that member. The member accepts,
+//! rejects or releases it; a lock that expires is a release. A released record is available again, perhaps
+//! after a pause, unless it has reached the limit of deliveries. Such a record, or a rejected one, is
+//! *archiving* until it is in the group's dead-letter topic, if there is one.
 //!
-//! There is no I/O and no clock here. A step changes the memory immediately; if it has raised [`SharePartition::version`], the caller
-//! stores [`SharePartition::progress`] before it answers (rule G4).
+//! There is no I/O and no clock here. A step changes the memory immediately; if it has raised
+//! [`SharePartition::version`], the caller stores [`SharePartition::progress`] before it answers (rule G4).
 
 mod acknowledgement;
 mod acquisition;
@@ -66,7 +67,8 @@ pub struct SharePartition {
     locks: RangeMap<i64, Lock>,
     /// Released records that are not available before a time.
     pauses: RangeMap<i64, Millis>,
-    /// The archiving records that were rejected at this leader. For the others, the reason is inferred from the delivery count.
+    /// The archiving records that were rejected at this leader. For the others, the reason is inferred from
+    /// the delivery count.
     rejected: RangeSet<i64>,
     /// See [`SharePartition::take_discarded`].
     given_up: Vec<Range<i64>>,
@@ -105,8 +107,8 @@ impl SharePartition {
         self.locks.iter().any(|(_, lock)| lock.holder == holder)
     }
 
-    /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get their dead letters, and so may
-    /// acquired ones.
+    /// Finishes the records below `offset`, which the log does not have any more. Archiving ones still get
+    /// their dead letters, and so may acquired ones.
     pub fn skip_to(&mut self, offset: i64) {
         let later =
             |it: Delivery| if it.outcome == RecordOutcome::Archiving { it } else { Delivery::FINISHED };
@@ -118,7 +120,8 @@ impl SharePartition {
         }
     }
 
-    /// Ends the pauses that are over, and releases the records whose locks have expired. Returns the number of these.
+    /// Ends the pauses that are over, and releases the records whose locks have expired. Returns the number
+    /// of these.
     pub fn expire(&mut self, step: &Step) -> i64 {
         let over = self.pauses.iter().filter(|(_, until_ms)| **until_ms <= step.now_ms);
         for offsets in over.map(|(offsets, _)| offsets.clone()).collect::<Vec<_>>() {
@@ -153,7 +156,8 @@ impl SharePartition {
         self.version += 1;
     }
 
-    /// The records that were discarded since the last call: no member accepted them, and no dead-letter topic has them.
+    /// The records that were discarded since the last call: no member accepted them, and no dead-letter topic
+    /// has them.
     pub fn take_discarded(&mut self) -> Vec<Range<i64>> {
         std::mem::take(&mut self.given_up)
     }

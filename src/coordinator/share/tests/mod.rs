@@ -1,4 +1,5 @@
-//! Cases of a share partition and its coordinator that the comparison with Apache Kafka does not have (`tests/system/clients/share.rs`).
+//! Cases of a share partition and its coordinator that the comparison with Apache Kafka does not have
+//! (`tests/system/clients/share.rs`).
 
 mod simulation;
 

@@ -1,6 +1,7 @@
-//! Members, leaders and the coordinator of one share partition, in a random order of events: locks expire, sessions end, leaders and
-//! coordinators change, and writes and their answers are delayed, repeated or lost. Logs shrink, and writes of dead
-//! letters fail. Checks rule G4, and that every record is delivered in the end.
+//! Members, leaders and the coordinator of one share partition, in a random order of events: locks expire,
+//! sessions end, leaders and coordinators change, and writes and their answers are delayed, repeated or lost.
+//! Logs shrink, and writes of dead letters fail. Checks rule G4, and that every record is delivered in the
+//! end.
 //!
 //! `PROPTEST_CASES=5000 cargo test --lib share::tests::simulation` runs more of them.
 
@@ -25,7 +26,8 @@ enum Event {
         wanted: i64,
         completes_batches: bool,
     },
-    /// One of the ranges that the member has received, with these types in turn; perhaps at the previous leader.
+    /// One of the ranges that the member has received, with these types in turn; perhaps at the previous
+    /// leader.
     Acknowledge {
         member: u64,
         which: usize,
@@ -52,7 +54,8 @@ enum Event {
         by_another: bool,
     },
     ChangeCoordinator,
-    /// The next leader lacks the last batches, and has this many other records when it loads the share partition.
+    /// The next leader lacks the last batches, and has this many other records when it loads the share
+    /// partition.
     Shrink {
         batches: usize,
         records: i64,

@@ -1,7 +1,8 @@
 //! Applies etcd events to a cluster image. Pure: the same events on the same image give the same image.
 //!
-//! An unreadable value does not stop the application: it becomes an [`Anomaly`], which the caller counts and logs. It must not delete records or
-//! grant access: the last readable value stays, and where ACLs never were readable, everything is denied.
+//! An unreadable value does not stop the application: it becomes an [`Anomaly`], which the caller counts and
+//! logs. It must not delete records or grant access: the last readable value stays, and where ACLs never were
+//! readable, everything is denied.
 
 #[cfg(test)]
 mod tests;
@@ -79,7 +80,8 @@ pub fn from_snapshot(keys: &Keys, entries: &[KeyEvent], revision: i64) -> Applie
     from_later_snapshot(keys, &ClusterImage::default(), entries, revision)
 }
 
-/// Like [`from_snapshot`], but an unreadable value does not replace the last readable one, which is taken from `known`, an older image.
+/// Like [`from_snapshot`], but an unreadable value does not replace the last readable one, which is taken
+/// from `known`, an older image.
 pub fn from_later_snapshot(
     keys: &Keys,
     known: &ClusterImage,
@@ -123,8 +125,8 @@ impl<'k> Loading<'k> {
     }
 }
 
-/// Applies `events`, which are in revision order, to `image`. Events up to `image.events_revision` are ignored. `progress` is the
-/// revision of etcd's progress notification, or 0.
+/// Applies `events`, which are in revision order, to `image`. Events up to `image.events_revision` are
+/// ignored. `progress` is the revision of etcd's progress notification, or 0.
 pub fn apply(keys: &Keys, image: &ClusterImage, events: &[KeyEvent], progress: i64) -> Applied {
     let mut builder = Builder { image: image.clone(), known: None, anomalies: Vec::new() };
     let mut parsed = builder.parse(keys, events, image.events_revision);
@@ -210,7 +212,8 @@ impl Builder<'_> {
         Some(topic?.id)
     }
 
-    /// Takes the last readable value from the image before a full read. For partitions see [`Self::put_partition`].
+    /// Takes the last readable value from the image before a full read. For partitions see
+    /// [`Self::put_partition`].
     fn keep_last_readable(&mut self, key: &Key, create_revision: i64) {
         // A key that was created since has no earlier value: that of its predecessor was deleted.
         let Some(known) = self.known.filter(|known| create_revision <= known.events_revision) else {
@@ -257,8 +260,8 @@ impl Builder<'_> {
         }
     }
 
-    /// Without a readable value the defaults would apply, which may delete records or allow what an ACL denies. If there is no earlier
-    /// value, another one takes its place that does neither.
+    /// Without a readable value the defaults would apply, which may delete records or allow what an ACL
+    /// denies. If there is no earlier value, another one takes its place that does neither.
     fn replace_unreadable(&mut self, key: &Key) {
         let entries = |entries: &[(&str, &str)]| {
             let entries = entries.iter().map(|(name, value)| ((*name).to_owned(), (*value).to_owned()));
@@ -424,7 +427,8 @@ impl Builder<'_> {
         self.image.topic_values.insert(id, Arc::new(value));
     }
 
-    /// Frees the parser's spare capacity, and reuses the broker epochs of an adjacent topic: they differ only after a restart.
+    /// Frees the parser's spare capacity, and reuses the broker epochs of an adjacent topic: they differ only
+    /// after a restart.
     fn compact(&self, id: TopicId, mut value: TopicValue) -> TopicValue {
         value.assignment.shrink_to_fit();
         let mut neighbours = self.image.topic_values.range(..id).rev().take(NEIGHBOURS);
@@ -449,7 +453,8 @@ impl Builder<'_> {
         if present.partition_epoch >= partition_epoch {
             return Ok(());
         }
-        // The first epoch of a topic says nothing about a record: it rises when the topic adopts logs of more partitions.
+        // The first epoch of a topic says nothing about a record: it rises when the topic adopts logs of more
+        // partitions.
         let has_record = present.partition_epoch.get() > 0;
         match Record::<PartitionImage>::decode(value) {
             Ok(record) if has_record && record.value.leader_epoch < present.leader_epoch => {
@@ -467,7 +472,8 @@ impl Builder<'_> {
                 Ok(())
             }
             Err(error) => {
-                // The last readable state is outdated and the new one is unreadable: the partition has no leader.
+                // The last readable state is outdated and the new one is unreadable: the partition has no
+                // leader.
                 let last = self.known.and_then(|known| known.partition(topic, partition)).unwrap_or(present);
                 let without_leader = PartitionImage {
                     leader: None,
@@ -499,8 +505,8 @@ impl Builder<'_> {
         }
     }
 
-    /// The entry of an equal partition among the topics before this one, or a new one. There are few ways to assign replicas, and one
-    /// transaction changes neighbours.
+    /// The entry of an equal partition among the topics before this one, or a new one. There are few ways to
+    /// assign replicas, and one transaction changes neighbours.
     fn shared(&self, topic: TopicId, state: PartitionImage) -> Arc<PartitionImage> {
         let neighbours = self.image.topics.range(..topic).rev().take(NEIGHBOURS);
         let equal =

@@ -317,7 +317,8 @@ fn full_read_with_an_older_record_reveals_rollback() {
     assert_eq!(older(&led, &created), Some((3, 0)), "the record is gone");
     assert_eq!(older(&led, &continued), None);
     assert_eq!(older(&led, &ClusterImage::default()), None, "a topic may be deleted");
-    // `etcdutl snapshot restore --bump-revision`: the ISR is older, but no leader was elected since the backup.
+    // `etcdutl snapshot restore --bump-revision`: the ISR is older, but no leader was elected since the
+    // backup.
     let changed = step(&led, &[put(&key, 6, 90, &partition_value(3))]);
     let restored = step(&led, &[put("config/topics/t", 91, 91, &json!({"v": 1, "entries": {}}))]);
     assert_eq!(older(&changed, &restored), Some((3, 3)));

@@ -76,8 +76,8 @@ impl fmt::Display for Levels {
 pub struct ClusterValue {
     /// The cluster's id in Kafka's base64 form.
     pub cluster_id: String,
-    /// The finalized level of [`KETCD_VERSION`](crate::features::KETCD_VERSION). A broker registers only if it supports this
-    /// level. Versions without features check it too.
+    /// The finalized level of [`KETCD_VERSION`](crate::features::KETCD_VERSION). A broker registers only if
+    /// it supports this level. Versions without features check it too.
     pub layout: u32,
     /// Finalized levels of other features, without those that a cluster without this field has
     /// ([`level_before`](crate::features::Feature::level_before)).
@@ -85,7 +85,8 @@ pub struct ClusterValue {
     pub features: BTreeMap<String, i16>,
     /// When the cluster was created, milliseconds since the Unix epoch.
     pub created_ms: i64,
-    /// Grows when an operator restores a backup (`ketcd meta restore`). Revisions of different generations cannot be compared.
+    /// Grows when an operator restores a backup (`ketcd meta restore`). Revisions of different generations
+    /// cannot be compared.
     #[serde(default)]
     pub restore_generation: u32,
     /// What was written up to this revision comes from a backup, and may be outdated; 0: nothing.
@@ -104,7 +105,8 @@ fn is_default<T: Default + PartialEq>(value: &T) -> bool {
 }
 
 impl ClusterValue {
-    /// Begins a new restore generation, after `newest`. It is a time in seconds, so that no two restores of one backup have the same.
+    /// Begins a new restore generation, after `newest`. It is a time in seconds, so that no two restores of
+    /// one backup have the same.
     pub fn begin_generation(&mut self, newest: u32, now: Millis) {
         let now_s = u32::try_from(now / 1_000).unwrap_or(u32::MAX);
         self.restore_generation = newest.max(self.restore_generation).saturating_add(1).max(now_s);
@@ -155,10 +157,12 @@ pub struct BrokerImage {
     /// The broker is shutting down: it leaves every ISR and joins none (KIP-841).
     #[serde(default)]
     pub stopping: bool,
-    /// The broker was asked to stop, and serves until others can go on without it. Earlier versions of ketcd do not write this field.
+    /// The broker was asked to stop, and serves until others can go on without it. Earlier versions of ketcd
+    /// do not write this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_to_stop: bool,
-    /// It recovers logs after an unclean stop, so hand-overs to it wait if they can. Earlier versions of ketcd ignore this field.
+    /// It recovers logs after an unclean stop, so hand-overs to it wait if they can. Earlier versions of
+    /// ketcd ignore this field.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovers_logs: bool,
     /// It follows [`super::Key::stays_when_empty`]. Earlier versions of ketcd delete such keys.
@@ -171,7 +175,8 @@ impl BrokerImage {
         Location { rack: self.rack.clone(), node: self.node.clone() }
     }
 
-    /// Whether it accepts leadership: it is neither draining nor shutting down, and has a writable log directory.
+    /// Whether it accepts leadership: it is neither draining nor shutting down, and has a writable log
+    /// directory.
     pub fn accepts_leadership(&self) -> bool {
         !self.draining && !self.stopping && self.takes_records()
     }
@@ -194,8 +199,8 @@ impl BrokerImage {
         usable.peek().is_some() && usable.all(|id| self.cordoned_directories.contains(id))
     }
 
-    /// The endpoint for other brokers: the listener called `name` (`inter.broker.listener.name`). Without a name, the listener PLAINTEXT,
-    /// else the first one. `None` if there is no such listener.
+    /// The endpoint for other brokers: the listener called `name` (`inter.broker.listener.name`). Without a
+    /// name, the listener PLAINTEXT, else the first one. `None` if there is no such listener.
     pub fn inter_broker_endpoint(&self, name: Option<&str>) -> Option<&Endpoint> {
         let called =
             |name: &str| self.endpoints.iter().find(|endpoint| endpoint.listener.eq_ignore_ascii_case(name));
@@ -205,9 +210,9 @@ impl BrokerImage {
         }
     }
 
-    /// Whether this registration, under `lease`, belongs to an earlier process of the broker that registers with `now`. `ours` is the
-    /// lease in that broker's state file (0: none). A copied disk contains the same lease, so boot id and host must match too
-    /// (rule B7).
+    /// Whether this registration, under `lease`, belongs to an earlier process of the broker that registers
+    /// with `now`. `ours` is the lease in that broker's state file (0: none). A copied disk contains the same
+    /// lease, so boot id and host must match too (rule B7).
     pub fn is_predecessor_of(&self, now: &Self, lease: i64, ours: i64) -> bool {
         let same_host = self.boot_id == now.boot_id && self.host == now.host;
         let our_past = same_host && lease == ours && lease != 0;
@@ -221,7 +226,8 @@ impl BrokerImage {
     }
 }
 
-/// The last registration of a broker. If its disks have no proof for this incarnation, they are older than the registration.
+/// The last registration of a broker. If its disks have no proof for this incarnation, they are older than
+/// the registration.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct BrokerLastValue {
     pub incarnation: Uuid,
@@ -273,8 +279,9 @@ pub struct TopicNameValue {
 
 /// Every change of a topic compares the `mod_revision` of this value.
 ///
-/// A partition without its own record is in its initial state: the leader is the first replica, the leader epoch is
-/// [`TopicValue::leader_epoch`], and the ISR contains all replicas with the broker epochs recorded here.
+/// A partition without its own record is in its initial state: the leader is the first replica, the leader
+/// epoch is [`TopicValue::leader_epoch`], and the ISR contains all replicas with the broker epochs recorded
+/// here.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TopicValue {
     pub name: TopicName,
@@ -282,7 +289,8 @@ pub struct TopicValue {
     pub created_ms: i64,
     /// Replicas of each partition, in preference order.
     pub assignment: Vec<Vec<BrokerId>>,
-    /// Broker epochs of the assigned brokers: one entry for the creation and for each addition of partitions, by ascending `from`.
+    /// Broker epochs of the assigned brokers: one entry for the creation and for each addition of partitions,
+    /// by ascending `from`.
     pub epochs: Arc<[AssignmentEpochs]>,
     /// The first leader epoch of its partitions: above 0 if their logs are older than this topic.
     #[serde(default, skip_serializing_if = "is_default")]
@@ -307,9 +315,11 @@ pub struct UndeleteInfo {
     pub configs: BTreeMap<String, String>,
     /// The highest leader epoch of its partitions. Clients ignore lower ones.
     pub leader_epoch: LeaderEpoch,
-    /// Brokers that have renamed their logs to strays. A broker of an earlier version deletes them instead, and is never listed.
+    /// Brokers that have renamed their logs to strays. A broker of an earlier version deletes them instead,
+    /// and is never listed.
     pub kept_by: Vec<BrokerId>,
-    /// The ISRs of its partitions, each one once. Empty if they are unknown: there were too many, or an earlier version wrote this value.
+    /// The ISRs of its partitions, each one once. Empty if they are unknown: there were too many, or an
+    /// earlier version wrote this value.
     #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
     pub isrs: BTreeSet<BTreeSet<ReplicaEntry>>,
 }
@@ -323,7 +333,8 @@ pub struct AssignmentEpochs {
 }
 
 impl TopicValue {
-    /// The epoch of `broker` when `partition` was assigned to it. 0 if none is recorded: then the replica may have lost data.
+    /// The epoch of `broker` when `partition` was assigned to it. 0 if none is recorded: then the replica may
+    /// have lost data.
     pub fn epoch_of(&self, broker: BrokerId, partition: i32) -> BrokerEpoch {
         let recorded = self.epochs.iter().rev().find(|epochs| epochs.from <= partition);
         recorded
@@ -355,21 +366,23 @@ pub struct PartitionImage {
     /// Replicas being removed.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub removing: Vec<BrokerId>,
-    /// Replicas that the controller has moved automatically. An assignment that a client requests removes this.
+    /// Replicas that the controller has moved automatically. An assignment that a client requests removes
+    /// this.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub displaced: Option<Box<OriginalAssignment>>,
     /// After an unclean election, until the leader has recovered.
     #[serde(default)]
     pub recovering: bool,
-    /// The leader epoch of the last election whose winner may have lacked acknowledged records, for followers that return late (rule F3).
+    /// The leader epoch of the last election whose winner may have lacked acknowledged records, for followers
+    /// that return late (rule F3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub unclean_epoch: Option<LeaderEpoch>,
-    /// The last leader epoch in which a leader succeeded itself with a new registration. Its followers set aside what it lacks, because
-    /// its disk may have lost that unnoticed (rule F3).
+    /// The last leader epoch in which a leader succeeded itself with a new registration. Its followers set
+    /// aside what it lacks, because its disk may have lost that unnoticed (rule F3).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub reelected_epoch: Option<LeaderEpoch>,
-    /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder in the bucket is empty, that is
-    /// a loss, and not a new tier (rule R7).
+    /// The generation of the topic's tier in which the partition is known to have a manifest. If its folder
+    /// in the bucket is empty, that is a loss, and not a new tier (rule R7).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub manifest_in: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
@@ -382,7 +395,8 @@ pub struct PartitionImage {
     pub partition_epoch: PartitionEpoch,
 }
 
-/// What shows a new leader that a manifest is outdated (rule R7). Neither offset follows the commits, so etcd gets no write for those.
+/// What shows a new leader that a manifest is outdated (rule R7). Neither offset follows the commits, so etcd
+/// gets no write for those.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierOffsets {
     /// That of the topic's tier. Earlier versions keep these offsets when they change `manifest_in`.
@@ -397,8 +411,8 @@ pub struct TierOffsets {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OriginalAssignment {
     pub substitutes: BTreeSet<Substitute>,
-    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client requests an assignment;
-    /// that is detected because the partition's replicas then differ from these.
+    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client
+    /// requests an assignment; that is detected because the partition's replicas then differ from these.
     pub replicas: Vec<BrokerId>,
 }
 
@@ -439,7 +453,8 @@ impl PartitionImage {
         broken.into_iter().find_map(|(is_broken, what)| is_broken.then_some(what))
     }
 
-    /// A partition in the state that its topic's assignment implies: the first replica leads in epoch 0, all are in sync.
+    /// A partition in the state that its topic's assignment implies: the first replica leads in epoch 0, all
+    /// are in sync.
     pub fn assigned(isr: Vec<ReplicaEntry>) -> Self {
         let replicas = isr.iter().map(|entry| entry.id).collect();
         Self { replicas, leader: isr.first().copied(), isr, ..Self::default() }

@@ -96,7 +96,8 @@ impl JaasFile {
     }
 }
 
-/// The options of the mechanism's module. In Java the modules of a section share their logins, so another one may provide that.
+/// The options of the mechanism's module. In Java the modules of a section share their logins, so another one
+/// may provide that.
 fn entry_for(section: &[JaasConfig], mechanism: Mechanism) -> Option<JaasConfig> {
     let module = match mechanism {
         Mechanism::Plain => "PlainLoginModule",

@@ -13,7 +13,8 @@ pub use reader::SyntaxError;
 use self::reader::{Reader, Syntax};
 use crate::Secret;
 
-/// One entry, such as `org.apache.kafka.common.security.plain.PlainLoginModule required username="a" password="b";`.
+/// One entry, such as `org.apache.kafka.common.security.plain.PlainLoginModule required username="a"
+/// password="b";`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct JaasConfig {
     /// Class name of the login module, without its package.

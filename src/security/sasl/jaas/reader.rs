@@ -12,8 +12,8 @@ const ESCAPED_QUOTE: &str = "\\\"";
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Syntax {
     Java,
-    /// For entries that Java refuses but whose meaning is clear: the semicolon is optional, a value without quotes goes on to the next
-    /// blank, and the backslashes of a properties file may be left over.
+    /// For entries that Java refuses but whose meaning is clear: the semicolon is optional, a value without
+    /// quotes goes on to the next blank, and the backslashes of a properties file may be left over.
     Lenient,
 }
 

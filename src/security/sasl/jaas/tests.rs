@@ -6,7 +6,8 @@ use crate::sasl::scram::Hash;
 
 #[test]
 fn module_and_options_are_read_with_quotes_and_escapes() {
-    let text = "org.apache.kafka.common.security.plain.PlainLoginModule required\n username=\"a b\"  password=\"x\\\"=;y\" user_c='d';";
+    let text = "org.apache.kafka.common.security.plain.PlainLoginModule required\n username=\"a b\"  \
+         password=\"x\\\"=;y\" user_c='d';";
     let config = JaasConfig::parse(text).unwrap();
 
     assert_eq!(config.module, "PlainLoginModule");

@@ -1,4 +1,5 @@
-//! Decrypts what Java and OpenSSL encrypt with a password. Several of these ciphers are weak, but they only protect a file of the user.
+//! Decrypts what Java and OpenSSL encrypt with a password. Several of these ciphers are weak, but they only
+//! protect a file of the user.
 
 use aes::{Aes128, Aes192, Aes256};
 use cbc::cipher::block_padding::Pkcs7;

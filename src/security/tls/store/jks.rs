@@ -16,7 +16,8 @@ const TRUSTED_CERTIFICATE_TAG: u32 = 2;
 /// The digest covers this text after the password.
 const DIGEST_SALT: &[u8] = b"Mighty Aphrodite";
 
-/// Reads a store. As in Java, its digest is checked only if there is a password: the certificates are not encrypted.
+/// Reads a store. As in Java, its digest is checked only if there is a password: the certificates are not
+/// encrypted.
 pub fn entries(bytes: &[u8], password: Password<'_>) -> Result<Entries, TlsError> {
     let mut rest = bytes;
     let entries = read_entries(&mut rest).ok_or(TlsError::DamagedJks)?;

@@ -1,4 +1,5 @@
-//! Key stores and trust stores. The content of a file decides its format, not `ssl.keystore.type`: Kafka's default, JKS, also opens PKCS12.
+//! Key stores and trust stores. The content of a file decides its format, not `ssl.keystore.type`: Kafka's
+//! default, JKS, also opens PKCS12.
 
 mod encryption;
 mod jks;

@@ -67,7 +67,8 @@ struct Sections<'a> {
 }
 
 impl<'a> Sections<'a> {
-    /// Kafka also accepts PEM texts whose line ends were replaced by spaces. Those that come from YAML can be indented.
+    /// Kafka also accepts PEM texts whose line ends were replaced by spaces. Those that come from YAML can be
+    /// indented.
     fn of(text: &'a str) -> Self {
         let mut plain = String::new();
         let mut encrypted_key = None;

@@ -1,4 +1,5 @@
-//! The PKCS12 format (RFC 7292): bags with keys and certificates, in parts that may be encrypted, and a MAC of all.
+//! The PKCS12 format (RFC 7292): bags with keys and certificates, in parts that may be encrypted, and a MAC
+//! of all.
 
 use cms::content_info::ContentInfo;
 use cms::encrypted_data::EncryptedData;

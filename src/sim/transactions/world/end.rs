@@ -13,7 +13,8 @@ use super::super::{GROUP, TOPIC};
 use super::World;
 
 impl World {
-    /// The committed offset for the partition with the number of a transaction; `None` if it may still change.
+    /// The committed offset for the partition with the number of a transaction; `None` if it may still
+    /// change.
     pub(super) fn offset(&self, transaction: u64) -> Option<i64> {
         let partitions = vec![i32::try_from(transaction).unwrap()];
         let topic = OffsetFetchTopic { name: TOPIC.into(), partitions, ..OffsetFetchTopic::default() };

@@ -43,7 +43,8 @@ pub struct Sample {
 }
 
 impl Mark {
-    /// Other encodings of the number: small, negative, one more, all remaining bytes, more than possible, and overlong ones.
+    /// Other encodings of the number: small, negative, one more, all remaining bytes, more than possible, and
+    /// overlong ones.
     pub fn hostile(&self, body_bytes: usize) -> Vec<Vec<u8>> {
         let remaining = (body_bytes - self.at - self.size) as i64;
         let numbers = [

@@ -1,7 +1,7 @@
 //! A bucket of a real S3 server (MinIO), behind a proxy with faults.
 //!
-//! Brokers reach it through the proxy; [`Bucket::list`] and its neighbours go to the server directly. All functions block, and may be
-//! called with or without a runtime.
+//! Brokers reach it through the proxy; [`Bucket::list`] and its neighbours go to the server directly. All
+//! functions block, and may be called with or without a runtime.
 
 mod proxy;
 mod server;
@@ -45,7 +45,8 @@ pub struct Bucket {
 }
 
 impl Bucket {
-    /// A bucket on the server that the tests of this process share. The error says that MinIO is not installed.
+    /// A bucket on the server that the tests of this process share. The error says that MinIO is not
+    /// installed.
     pub fn start() -> Result<Self, String> {
         static SHARED: LazyLock<Result<Arc<Server>, String>> =
             LazyLock::new(|| Server::start().map(Arc::new));
@@ -57,7 +58,8 @@ impl Bucket {
         Ok(Self::on(Arc::new(Server::start()?), "127.0.0.1"))
     }
 
-    /// A bucket on the router of a test's network, where all its servers reach it. The shared server is outside of that network.
+    /// A bucket on the router of a test's network, where all its servers reach it. The shared server is
+    /// outside of that network.
     pub fn start_in(_network: &Network) -> Result<Self, String> {
         let host = format!("{NET}.249.1");
         network::run("ip", &["addr", "replace", &format!("{host}/32"), "dev", "lo"])?;

@@ -47,7 +47,8 @@ pub struct Call {
     /// Counts the calls to this bucket from 0.
     pub number: usize,
     pub kind: Kind,
-    /// The object or the listed prefix, below the bucket's URL. Of a deletion of several objects, it is the first one.
+    /// The object or the listed prefix, below the bucket's URL. Of a deletion of several objects, it is the
+    /// first one.
     pub name: String,
     pub has_checksum: bool,
 }

@@ -18,7 +18,8 @@ pub struct Server {
 }
 
 impl Server {
-    /// Starts the server and waits until its bucket can be listed. The error says that MinIO is not installed.
+    /// Starts the server and waits until its bucket can be listed. The error says that MinIO is not
+    /// installed.
     pub fn start() -> Result<Self, String> {
         let ports = Ports::reserve();
         let folder = directory();

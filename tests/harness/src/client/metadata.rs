@@ -91,7 +91,8 @@ pub async fn ask_on(peer: &mut BrokerConn, topic: &str) -> Result<View, ClientEr
     })
 }
 
-/// [`ask`] as one attempt of `wait`. A connection to an address that is gone would otherwise use up the whole wait.
+/// [`ask`] as one attempt of `wait`. A connection to an address that is gone would otherwise use up the whole
+/// wait.
 async fn ask_briefly(wait: &Wait, bootstrap: &str, topic: &str) -> Result<View, String> {
     let asked = tokio::time::timeout(REQUEST_TIMEOUT + wait.elapsed() / 4, ask(bootstrap, topic)).await;
     asked.map_err(|late| late.to_string())?.map_err(|error| error.to_string())

@@ -28,7 +28,8 @@ pub async fn producer_id(peer: &mut BrokerConn) -> Result<Result<i64, ErrorCode>
     })
 }
 
-/// An idempotent producer of numbered records for one partition. Sequence number and record number are the same.
+/// An idempotent producer of numbered records for one partition. Sequence number and record number are the
+/// same.
 pub struct Producer {
     bootstrap: String,
     topic: String,
@@ -79,7 +80,8 @@ impl Producer {
             let response = self.attempt(&batch).await;
             match response {
                 Ok((ErrorCode::None, offset)) => return self.note(offset, records),
-                // Errors that clients retry while a broker restarts; any other error would end a real producer.
+                // Errors that clients retry while a broker restarts; any other error would end a real
+                // producer.
                 Ok((error, _)) => assert!(
                     error.retriable(),
                     "producer {} of {}-{}: {error:?}",
@@ -99,7 +101,8 @@ impl Producer {
         self.try_send(records).await.unwrap()
     }
 
-    /// Sends one batch once, also if this broker is not the leader. After an error the next batch has the same record numbers.
+    /// Sends one batch once, also if this broker is not the leader. After an error the next batch has the
+    /// same record numbers.
     pub async fn try_send(&mut self, records: i32) -> Result<ErrorCode, ClientError> {
         let batch = self.batch(records);
         let (code, offset) = self.attempt(&batch).await?;

@@ -63,7 +63,8 @@ pub async fn lags(coordinator: &mut BrokerConn, group: &str) -> Vec<(i64, i64)> 
     topics.iter().flat_map(|topic| &topic.partitions).map(|one| (one.offset, one.lag)).collect()
 }
 
-/// Sends heartbeats until the member has partitions, or is refused. Returns the connection to its coordinator, and the last answer.
+/// Sends heartbeats until the member has partitions, or is refused. Returns the connection to its
+/// coordinator, and the last answer.
 pub async fn join(
     address: &str,
     heartbeat: &mut ShareGroupHeartbeat,
@@ -149,7 +150,8 @@ impl ShareMember {
         self.peer.call(&request).await.expect("an answer")
     }
 
-    /// Repeats [`ShareMember::fetch_with`] while a partition has a retriable error, as it does until its state is loaded.
+    /// Repeats [`ShareMember::fetch_with`] while a partition has a retriable error, as it does until its
+    /// state is loaded.
     pub async fn fetch_loaded(&mut self, change: impl Fn(&mut ShareFetch)) -> ShareFetchResponse {
         let wait = Wait::until("the share partition is loaded");
         loop {
@@ -161,7 +163,8 @@ impl ShareMember {
         }
     }
 
-    /// Adds the first `count` partitions of a topic to its session, and waits until they are loaded. They must have no records.
+    /// Adds the first `count` partitions of a topic to its session, and waits until they are loaded. They
+    /// must have no records.
     pub async fn add_partitions(&mut self, topic: TopicId, count: i32) {
         let all: Vec<_> =
             (0..count).map(|index| AcknowledgedPartition { index, batches: Vec::new() }).collect();

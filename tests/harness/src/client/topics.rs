@@ -60,7 +60,8 @@ pub async fn try_create_topic(
     Ok((code(result.error_code), result.error_message.as_deref().unwrap_or_default().to_owned()))
 }
 
-/// Creates a topic with the default number of replicas, and waits until all brokers that `bootstrap` knows show its leaders.
+/// Creates a topic with the default number of replicas, and waits until all brokers that `bootstrap` knows
+/// show its leaders.
 pub async fn create_topic(bootstrap: &str, name: &str, partitions: i32, configs: &[(&str, &str)]) {
     let mut brokers = vec![bootstrap.to_owned()];
     let known = view(&brokers, name).await.brokers;
@@ -71,7 +72,8 @@ pub async fn create_topic(bootstrap: &str, name: &str, partitions: i32, configs:
     create_on(&brokers, new_topic(name, partitions, -1, configs)).await;
 }
 
-/// Creates a topic through the first of these brokers, and waits until all of them show a leader for each partition.
+/// Creates a topic through the first of these brokers, and waits until all of them show a leader for each
+/// partition.
 pub async fn create_on(brokers: &[String], topic: CreatableTopic) {
     let wait = Wait::until("the topic is created");
     let mut is_repeated = false;

@@ -13,7 +13,8 @@ const AGE_MS: i64 = 3_600_000;
 /// Apache Kafka answers later versions also before it leads a partition.
 const LEADER_ONLY_FETCH_VERSION: i16 = 10;
 
-/// A topic whose partitions have one leader and the same batches. Each batch has one record, the same size, and a later time than the last.
+/// A topic whose partitions have one leader and the same batches. Each batch has one record, the same size,
+/// and a later time than the last.
 pub struct UniformTopic {
     pub leader: String,
     pub name: String,

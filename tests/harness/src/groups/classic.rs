@@ -48,7 +48,8 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str, count: 
     RebalanceTimes { start_ms, leave_ms }
 }
 
-/// Time from a consumer's first request to its assignment, on a new broker that still has to create `__consumer_offsets`.
+/// Time from a consumer's first request to its assignment, on a new broker that still has to create
+/// `__consumer_offsets`.
 pub async fn lone(clock: &Clock) -> f64 {
     let data = crate::directory();
     let mut broker = start_broker(data.path(), &[]);

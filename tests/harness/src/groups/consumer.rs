@@ -1,5 +1,5 @@
-//! KIP-848: many connections send heartbeats as clients do: at once if there is something to acknowledge, otherwise at the
-//! interval that the broker returns.
+//! KIP-848: many connections send heartbeats as clients do: at once if there is something to acknowledge,
+//! otherwise at the interval that the broker returns.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -105,8 +105,8 @@ impl Member {
         }
     }
 
-    /// Sends one heartbeat. On input, `acknowledge` means that the heartbeat contains the owned partitions; on output, that the
-    /// next one must.
+    /// Sends one heartbeat. On input, `acknowledge` means that the heartbeat contains the owned partitions;
+    /// on output, that the next one must.
     async fn heartbeat(
         &mut self,
         acknowledge: &mut bool,

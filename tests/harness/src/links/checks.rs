@@ -1,4 +1,5 @@
-//! What must hold during a fault and after it. A check that fails is noted and the cell goes on, so that it still has its figures.
+//! What must hold during a fault and after it. A check that fails is noted and the cell goes on, so that it
+//! still has its figures.
 
 use std::collections::BTreeMap;
 use std::convert::Infallible;

@@ -1,11 +1,13 @@
-//! The load of a cell: the Java client (`Defaults.java`) and librdkafka (`defaults.py`) with their default settings.
+//! The load of a cell: the Java client (`Defaults.java`) and librdkafka (`defaults.py`) with their default
+//! settings.
 //!
-//! Their arguments are `defaults BOOTSTRAP FIRST_PRODUCER TRANSACTIONAL_ID GROUP SHARE_GROUP [REQUEST_TIMEOUT_MS]`. The last one applies to the
-//! producers without transactions.
+//! Their arguments are `defaults BOOTSTRAP FIRST_PRODUCER TRANSACTIONAL_ID GROUP SHARE_GROUP
+//! [REQUEST_TIMEOUT_MS]`. The last one applies to the producers without transactions.
 //!
-//! Each runs all [`Flow`]s. A producer writes to the topic of its name, 2,000 bytes to each partition every 300 ms, and notes `send` for each
-//! acknowledgement. Consumers read the topic `acks-all`, and note `commit` for each partition that they have read and committed. A flow that
-//! fails notes `error`, and goes on if it can.
+//! Each runs all [`Flow`]s. A producer writes to the topic of its name, 2,000 bytes to each partition every
+//! 300 ms, and notes `send` for each acknowledgement. Consumers read the topic `acks-all`, and note `commit`
+//! for each partition that they have read and committed. A flow that fails notes `error`, and goes on if it
+//! can.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -89,7 +91,8 @@ impl Progress {
     }
 }
 
-/// Creates the topics, of which each broker leads one partition, and starts the clients. One broker is the coordinator of all.
+/// Creates the topics, of which each broker leads one partition, and starts the clients. One broker is the
+/// coordinator of all.
 pub(super) async fn start(
     cluster: &Cluster,
     coordinator: u8,
@@ -142,7 +145,8 @@ pub(super) fn lost(cluster: &Cluster, history: &History, flow: Flow) -> Vec<Entr
     let entries = history.entries().into_iter().filter(|entry| entry.client.ends_with(flow.name()));
     let mut acked: BTreeMap<_, _> = entries.filter_map(value_of).collect();
 
-    // A record can be read only some time after its acknowledgement, but no later than the next one of its producer.
+    // A record can be read only some time after its acknowledgement, but no later than the next one of its
+    // producer.
     let stored = eventually_blocking("the newest records can be read", || {
         let stored = read_committed(cluster, flow.name())?;
         let is_reached =

@@ -1,7 +1,8 @@
-//! Breaks links among three brokers and etcd, under the load of real clients. A [`Cell`] is one kind of fault at one place,
-//! and has a cluster and a network of its own.
+//! Breaks links among three brokers and etcd, under the load of real clients. A [`Cell`] is one kind of fault
+//! at one place, and has a cluster and a network of its own.
 //!
-//! Read first: `cells` (the faults), `checks` (what must hold), `timeouts` (why it holds early), `table` (what is only measured).
+//! Read first: `cells` (the faults), `checks` (what must hold), `timeouts` (why it holds early), `table`
+//! (what is only measured).
 
 mod cells;
 mod checks;

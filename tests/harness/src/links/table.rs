@@ -15,9 +15,11 @@ const FLAPPING_AIM_PERCENT: u128 = 10;
 const LEGEND: &str = "\
 The longest gaps between acknowledgements that began during the fault, in seconds.
 acks=all, acks=1  for the partitions that the brokers 1, 2 and 3 led before the fault
-stalled           the part of the fault that the worst partition with acks=all spent in gaps of more than a second
+stalled           the part of the fault that the worst partition with acks=all spent in gaps of more than a \
+second
 after             the longest gap with acks=all that began after the fault
-lost              acknowledged records with acks=1 that are gone; after a +, those that were acknowledged after the fault
+lost              acknowledged records with acks=1 that are gone; after a +, those that were acknowledged \
+after the fault
 fault, return     how long the fault lasted, and how long it then took until all was as before
 !                 above the aim
 ~                 no aim: the client waits for a silent host

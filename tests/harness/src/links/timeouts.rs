@@ -1,7 +1,8 @@
 //! Proves that brokers react early to a fault, without measuring time.
 //!
-//! Even brokers that do not react get over most faults, when some timeout ends. So a cell sets each timeout that it must not need beyond the
-//! patience of its checks. A cluster that waits for one of them then fails, on a fast machine as on a slow one.
+//! Even brokers that do not react get over most faults, when some timeout ends. So a cell sets each timeout
+//! that it must not need beyond the patience of its checks. A cluster that waits for one of them then fails,
+//! on a fast machine as on a slow one.
 
 use std::time::Duration;
 
@@ -44,7 +45,8 @@ impl Timeouts {
     }
 }
 
-/// A broker that has lost etcd is replaced when its lease ends. A link that still accepts connections counts as broken after the same time.
+/// A broker that has lost etcd is replaced when its lease ends. A link that still accepts connections counts
+/// as broken after the same time.
 fn needs_lease(cell: Cell) -> bool {
     cell.place.has_link_of_etcd() || matches!(cell.fault, Fault::Mtu | Fault::Proxy)
 }

@@ -1,8 +1,9 @@
-//! Checks a history of client operations. The classes of violations have the names of Jepsen's workload for Kafka.
+//! Checks a history of client operations. The classes of violations have the names of Jepsen's workload for
+//! Kafka.
 //!
-//! The client `final` reads everything after all faults have ended; its reads are the final state of the cluster. Two things are
-//! not checked because Kafka allows them: the order of records from different producers (G0), and reads of records that are not
-//! acknowledged yet.
+//! The client `final` reads everything after all faults have ended; its reads are the final state of the
+//! cluster. Two things are not checked because Kafka allows them: the order of records from different
+//! producers (G0), and reads of records that are not acknowledged yet.
 
 use std::collections::{BTreeMap, BTreeSet, HashMap};
 use std::fmt;
@@ -105,7 +106,8 @@ struct Partition {
     last: BTreeMap<i64, Value>,
     /// Acknowledged sends.
     acked: Vec<Run>,
-    /// Values that were acknowledged without an offset: librdkafka takes the ack of a later batch as the ack of earlier ones.
+    /// Values that were acknowledged without an offset: librdkafka takes the ack of a later batch as the ack
+    /// of earlier ones.
     acked_somewhere: Vec<Value>,
 }
 
@@ -190,7 +192,8 @@ fn sends(
     }
 }
 
-/// Follows every reader. Returns the offsets that each reader of everything has seen; the members of a group count together.
+/// Follows every reader. Returns the offsets that each reader of everything has seen; the members of a group
+/// count together.
 fn polls(
     entries: &[Entry],
     report: &mut Report,

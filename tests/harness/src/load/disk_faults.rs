@@ -1,4 +1,5 @@
-//! Faults of a disk that end without a restart of its broker. They need [`Options::disks`](crate::cluster::Options::disks).
+//! Faults of a disk that end without a restart of its broker. They need
+//! [`Options::disks`](crate::cluster::Options::disks).
 
 use super::faults::{InjectedFaults, led_by, until_others_lead};
 use super::{Load, TOPIC};
@@ -20,7 +21,8 @@ pub async fn freeze_disk(cluster: &Cluster, load: &Load, id: i32, count: &mut In
     eprintln!("disk of {id}, leader of {}, was frozen: others lead after {took:?}", led.len());
 }
 
-/// Makes all writes in the folder of one partition fail, until its replica has left the in-sync replicas. It is one that `id` leads, if there is one.
+/// Makes all writes in the folder of one partition fail, until its replica has left the in-sync replicas. It
+/// is one that `id` leads, if there is one.
 pub async fn fail_folder(cluster: &Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     cluster.until_in_sync(TOPIC).await;
     let partition = led_by(cluster, id).await.first().copied().unwrap_or_default();

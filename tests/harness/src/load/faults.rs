@@ -48,7 +48,8 @@ pub async fn led_by(cluster: &Cluster, id: i32) -> Vec<i32> {
     cluster.view(TOPIC).await.led_by(id)
 }
 
-/// Waits until other brokers lead what `id` led. Only the other brokers are asked: a broker that is cut off may have stale metadata.
+/// Waits until other brokers lead what `id` led. Only the other brokers are asked: a broker that is cut off
+/// may have stale metadata.
 pub async fn until_others_lead(
     cluster: &Cluster,
     id: i32,
@@ -88,8 +89,8 @@ pub async fn kill(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Injec
     eprintln!("killed {id}, leader of {}: others lead after {took:?}", led.len());
 }
 
-/// Stops a broker with SIGSTOP. If that lasts longer than the lease, others lead before it resumes. A long lease is
-/// revoked for that.
+/// Stops a broker with SIGSTOP. If that lasts longer than the lease, others lead before it resumes. A long
+/// lease is revoked for that.
 pub async fn pause(cluster: &mut Cluster, load: &Load, id: i32, longer: bool, count: &mut InjectedFaults) {
     let led = led_by(cluster, id).await;
     load.at_full_pace(|| cluster.freeze(id)).await;
@@ -123,7 +124,8 @@ pub async fn stop(cluster: &mut Cluster, load: &Load, id: i32, count: &mut Injec
     eprintln!("stopped {id}, leader of {}, in {stopped:?}", led.len());
 }
 
-/// Kills a broker and flips one bit in its copy of a partition before it restarts. The other replicas have every record.
+/// Kills a broker and flips one bit in its copy of a partition before it restarts. The other replicas have
+/// every record.
 ///
 /// Returns when the damage is repaired: with another fault before, the only undamaged replica could be away.
 pub async fn flip_a_bit(
@@ -216,10 +218,12 @@ impl Cut {
     }
 }
 
-/// Cuts a broker off until others lead its partitions, or until the ISRs show the cut, and clients made progress; then heals.
+/// Cuts a broker off until others lead its partitions, or until the ISRs show the cut, and clients made
+/// progress; then heals.
 ///
-/// A leader that reaches etcd but not its followers keeps its leadership: it shrinks the ISR to itself, below the minimum, and
-/// its partitions wait for the end of the cut ("A follower lost: that partition waits"). The other partitions must make progress.
+/// A leader that reaches etcd but not its followers keeps its leadership: it shrinks the ISR to itself, below
+/// the minimum, and its partitions wait for the end of the cut ("A follower lost: that partition waits"). The
+/// other partitions must make progress.
 ///
 /// A cut that ends the session needs short sessions, any other a short lag time.
 pub async fn cut_off(cluster: &mut Cluster, load: &Load, id: i32, cut: Cut, count: &mut InjectedFaults) {
@@ -231,7 +235,8 @@ pub async fn cut_off(cluster: &mut Cluster, load: &Load, id: i32, cut: Cut, coun
         eprintln!("{name}, leader of {}: others lead after {took:?}", led.len());
         load.progress(&load.window(&name)).await;
     } else {
-        // Leaders are those of the same view: a broker that was cut off before may have returned outdated leaders.
+        // Leaders are those of the same view: a broker that was cut off before may have returned outdated
+        // leaders.
         let shows = |view: &View| {
             view.partitions
                 .values()
@@ -272,8 +277,9 @@ impl Loss {
         }
     }
 
-    /// Makes all of etcd unavailable, at a moment when all brokers are registered and agree on the leaders of `topic`. On a busy machine
-    /// a short session may have ended just before, and without etcd no new leader could be elected.
+    /// Makes all of etcd unavailable, at a moment when all brokers are registered and agree on the leaders of
+    /// `topic`. On a busy machine a short session may have ended just before, and without etcd no new leader
+    /// could be elected.
     pub async fn of_all(self, cluster: &mut Cluster, topic: &str) {
         let wait = Wait::until("etcd goes away while every partition has a leader");
         loop {
@@ -326,7 +332,8 @@ pub async fn etcd_outage(
     count.etcd_outages += 1;
 }
 
-/// Makes the leading member of etcd unavailable until another one leads and has renewed the brokers' leases; acknowledgements continue.
+/// Makes the leading member of etcd unavailable until another one leads and has renewed the brokers' leases;
+/// acknowledgements continue.
 pub async fn etcd_leader_lost(cluster: &mut Cluster, load: &Load, loss: Loss) {
     let leader = cluster.etcd.leader().await;
     loss.begin(cluster, leader);

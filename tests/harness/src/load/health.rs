@@ -16,7 +16,8 @@ const FAILING_MAX: Duration = Duration::from_secs(15);
 const CLIENT_GRACE_PERIOD: Duration = Duration::from_secs(5);
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// The check runs until this is dropped, which must happen before the producers stop. A violation is an error in the load's history.
+/// The check runs until this is dropped, which must happen before the producers stop. A violation is an error
+/// in the load's history.
 pub struct HealthCheck(JoinHandle<()>);
 
 impl HealthCheck {

@@ -1,7 +1,8 @@
 //! The history format of all clients: JSON lines with each request and its result, in order of time.
 //!
-//! Each value is unique: `producer/number`, where a producer writes to one partition and counts from 0. A line describes a run of
-//! values by its first number and its length, so a million records take some ten thousand lines.
+//! Each value is unique: `producer/number`, where a producer writes to one partition and counts from 0. A
+//! line describes a run of values by its first number and its length, so a million records take some ten
+//! thousand lines.
 
 use std::collections::BTreeMap;
 use std::io::Write as _;
@@ -51,7 +52,8 @@ pub struct Part {
     pub sum: i64,
 }
 
-/// Consecutive records of one transaction at consecutive offsets; `first` counts the records of the transaction in the partition.
+/// Consecutive records of one transaction at consecutive offsets; `first` counts the records of the
+/// transaction in the partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Transfers {
     pub offset: i64,
@@ -77,7 +79,8 @@ pub struct Receipt {
 pub enum Op {
     /// Name and version of the client's program.
     Client { program: String },
-    /// A producer that will send. Without idempotence it sends each batch once, and its records may be reordered.
+    /// A producer that will send. Without idempotence it sends each batch once, and its records may be
+    /// reordered.
     Producer { producer: i64, idempotent: bool },
     /// A batch with the numbers `first .. first + count`; `offset` is that of the first one, if acknowledged.
     Send {

@@ -61,7 +61,8 @@ impl Leaders {
         Some((known.leader, view.brokers.get(&known.leader)?.clone(), known.epoch))
     }
 
-    /// Requests metadata from the next broker, unless the last answer is newer than `fresh`. A broker that does not answer is skipped.
+    /// Requests metadata from the next broker, unless the last answer is newer than `fresh`. A broker that
+    /// does not answer is skipped.
     pub async fn refresh(&self, fresh: Duration) {
         let mut asking = self.asking.lock().await;
         if asking.last.is_some_and(|last| last.elapsed() < fresh) {

@@ -56,8 +56,8 @@ pub struct Workload {
     pub once: i32,
     /// What raw producers add to their pause, except at the moment of a fault ([`Load::at_full_pace`]).
     pub rest: Duration,
-    /// The pace of each family of real clients; 0: no real clients. Up to about 50, each sends so often per second to every partition;
-    /// above that, its batches grow.
+    /// The pace of each family of real clients; 0: no real clients. Up to about 50, each sends so often per
+    /// second to every partition; above that, its batches grow.
     pub clients: u32,
     pub configs: Vec<(&'static str, &'static str)>,
     /// `client.rack` of each family's consumer; empty for none.
@@ -65,7 +65,8 @@ pub struct Workload {
 }
 
 impl Workload {
-    /// A load that is at full pace all the time. It is too much for unoptimised brokers that share a machine with other tests.
+    /// A load that is at full pace all the time. It is too much for unoptimised brokers that share a machine
+    /// with other tests.
     pub fn at_full_pace() -> Self {
         Self { rest: Duration::ZERO, clients: 200, ..Self::default() }
     }
@@ -198,7 +199,8 @@ impl Load {
         .await;
     }
 
-    /// Causes a fault while the raw producers do not rest, so that it meets requests and records that are not yet replicated.
+    /// Causes a fault while the raw producers do not rest, so that it meets requests and records that are not
+    /// yet replicated.
     pub async fn at_full_pace<T>(&self, fault: impl FnOnce() -> T) -> T {
         let before = self.history.acked().0;
         self.is_at_full_pace.send_replace(true);
@@ -211,8 +213,9 @@ impl Load {
         result
     }
 
-    /// Asserts that these partitions refuse records for lack of replicas, and acknowledge none that is sent from now on. Each needs a
-    /// producer that sends once. Earlier sends do not count: a slow client may note their acknowledgement late.
+    /// Asserts that these partitions refuse records for lack of replicas, and acknowledge none that is sent
+    /// from now on. Each needs a producer that sends once. Earlier sends do not count: a slow client may note
+    /// their acknowledgement late.
     pub async fn assert_no_acks(&self, partitions: &[i32]) {
         let since = now_ms();
         let results = || {
@@ -280,7 +283,8 @@ impl Load {
         }
     }
 
-    /// Ends all faults, and stops the producers when they make progress and all replicas are in sync under their load.
+    /// Ends all faults, and stops the producers when they make progress and all replicas are in sync under
+    /// their load.
     pub async fn stop_producers_after_recovery(&mut self, cluster: &mut impl Target) {
         cluster.heal();
         if !self.stop.load(Ordering::Relaxed) {
@@ -292,7 +296,8 @@ impl Load {
         self.clients_stop().await;
     }
 
-    /// Ends the load after the last fault: waits until all replicas are in sync, reads every partition to its end and checks the history.
+    /// Ends the load after the last fault: waits until all replicas are in sync, reads every partition to its
+    /// end and checks the history.
     pub async fn finish(mut self, cluster: &mut impl Target) -> Report {
         self.stop_producers_after_recovery(cluster).await;
 
@@ -352,7 +357,8 @@ impl Load {
     }
 }
 
-/// Starts the real clients one after the other, and waits for an acknowledged send of each: a JVM would otherwise miss the first faults.
+/// Starts the real clients one after the other, and waits for an acknowledged send of each: a JVM would
+/// otherwise miss the first faults.
 async fn start_agents(cluster: &impl Target, work: &Workload, history: &Arc<History>) -> Vec<Agent> {
     if work.clients == 0 {
         return Vec::new();

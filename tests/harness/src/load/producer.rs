@@ -1,4 +1,5 @@
-//! A producer without a client library, for one partition: finds the leader, sends one batch at a time, and retries like Kafka's clients.
+//! A producer without a client library, for one partition: finds the leader, sends one batch at a time, and
+//! retries like Kafka's clients.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -229,7 +230,8 @@ impl Producer {
         let result = &response.responses[0].partition_responses[0];
         match code(result.error_code) {
             ErrorCode::None => Attempt::Acked(result.base_offset),
-            // These errors are returned before the append. (NOT_LEADER_OR_FOLLOWER may also follow it, see rule L11.)
+            // These errors are returned before the append. (NOT_LEADER_OR_FOLLOWER may also follow it, see
+            // rule L11.)
             error @ (ErrorCode::NotEnoughReplicas
             | ErrorCode::UnknownTopicOrPartition
             | ErrorCode::LeaderNotAvailable) => Attempt::Refused(error),

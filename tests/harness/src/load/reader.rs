@@ -1,4 +1,5 @@
-//! A reader without a client library: reads one partition from its start, in order, and requests its latest offset.
+//! A reader without a client library: reads one partition from its start, in order, and requests its latest
+//! offset.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -56,8 +57,8 @@ impl Reader {
         }
     }
 
-    /// Reads until `end` is reached; `end` is negative until it is known. `false` if it then needs more than [`TIMEOUT`] for
-    /// `RECORDS_PER_TIMEOUT` records.
+    /// Reads until `end` is reached; `end` is negative until it is known. `false` if it then needs more than
+    /// [`TIMEOUT`] for `RECORDS_PER_TIMEOUT` records.
     pub async fn run(mut self, end: Arc<AtomicI64>) -> bool {
         let mut asked = Instant::now();
         let mut waits_since = None;

@@ -8,9 +8,11 @@ use ketcd::protocol::records::batch;
 use super::Target;
 use crate::{client, eventually};
 
-/// Waits until all replicas of every partition hold the same batches. Followers may still be writing the last ones.
+/// Waits until all replicas of every partition hold the same batches. Followers may still be writing the last
+/// ones.
 ///
-/// Each replica of a tiered topic must have evicted records. They roll at different offsets, and are compared where they overlap.
+/// Each replica of a tiered topic must have evicted records. They roll at different offsets, and are compared
+/// where they overlap.
 pub async fn assert_identical(cluster: &impl Target, topic: &str, partitions: i32, is_tiered: bool) {
     let view = client::view(&cluster.answering(), topic).await;
     for partition in 0..partitions {

@@ -17,7 +17,8 @@ pub fn is_enabled(configs: &[(&str, &str)]) -> bool {
     configs.contains(&("remote.storage.enable", "true"))
 }
 
-/// Waits until the leader of a partition has evicted all records below `offset`. Returns its first local offset.
+/// Waits until the leader of a partition has evicted all records below `offset`. Returns its first local
+/// offset.
 pub async fn until_evicted(brokers: &[String], topic: &str, partition: i32, offset: i64) -> i64 {
     let ask = async || {
         let mut leader =
@@ -33,7 +34,8 @@ pub async fn until_evicted(brokers: &[String], topic: &str, partition: i32, offs
     .await
 }
 
-/// Waits until each of the first `partitions` evicts more records, which needs producers. Returns how many are only in the bucket.
+/// Waits until each of the first `partitions` evicts more records, which needs producers. Returns how many
+/// are only in the bucket.
 pub async fn until_more_are_evicted(brokers: &[String], topic: &str, partitions: i32) -> i64 {
     let mut starts = Vec::new();
     for partition in 0..partitions {
@@ -68,7 +70,8 @@ impl Outage {
     }
 }
 
-/// Takes the store away until a call has met that and clients made progress, and kills `victim` meanwhile. Returns when eviction goes on.
+/// Takes the store away until a call has met that and clients made progress, and kills `victim` meanwhile.
+/// Returns when eviction goes on.
 pub async fn store_outage(
     cluster: &mut Cluster,
     load: &Load,

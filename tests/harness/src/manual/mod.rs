@@ -1,8 +1,9 @@
 //! Reads the pages of the manual, and follows their commands as a reader does.
 //!
-//! In a block with the language `sh`, each command must succeed. In a block with the language `console`, each command must also print the
-//! lines below it, apart from what [`matches()`] allows. `KETCD_BLESS=1` writes the present outputs into the pages, and `KETCD_PAGE=NAME` chooses
-//! a page. What the test must know stands after the language of a block, where readers do not see it:
+//! In a block with the language `sh`, each command must succeed. In a block with the language `console`, each
+//! command must also print the lines below it, apart from what [`matches()`] allows. `KETCD_BLESS=1` writes
+//! the present outputs into the pages, and `KETCD_PAGE=NAME` chooses a page. What the test must know stands
+//! after the language of a block, where readers do not see it:
 //!
 //! | word | meaning |
 //! |---|---|
@@ -16,7 +17,8 @@
 //! | `container`, `installs` | The commands need Docker or install a program, and are not run. |
 //! | the name of a file | The reader saves the block in this file. |
 //!
-//! A block in an HTML comment only causes the situation that the page is about, such as a lost etcd. It never does what the reader has to do.
+//! A block in an HTML comment only causes the situation that the page is about, such as a lost etcd. It never
+//! does what the reader has to do.
 
 mod output;
 mod page;

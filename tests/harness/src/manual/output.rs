@@ -24,7 +24,8 @@ static CHANGING: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
 
 static NUMBER: LazyLock<Regex> = LazyLock::new(|| Regex::new(r"\d+([.,]\d+)*").unwrap());
 
-/// Whether `shown` is `printed`, apart from ids, times, sizes, free ports and the width of columns. If `numbers_vary`, all numbers may differ.
+/// Whether `shown` is `printed`, apart from ids, times, sizes, free ports and the width of columns. If
+/// `numbers_vary`, all numbers may differ.
 pub fn matches(shown: &str, printed: &str, numbers_vary: bool) -> bool {
     let lines = |text: &str| -> Vec<String> {
         let filled = text.lines().filter(|line| !line.trim().is_empty());

@@ -113,7 +113,8 @@ impl Block {
         self.marks.contains(&mark)
     }
 
-    /// The commands of a block with the language `console`. A command goes on in the next line after a backslash.
+    /// The commands of a block with the language `console`. A command goes on in the next line after a
+    /// backslash.
     pub fn examples(&self) -> Vec<Example> {
         let mut examples: Vec<Example> = Vec::new();
         for (number, line) in (self.line..).zip(self.text.lines()) {

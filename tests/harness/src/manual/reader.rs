@@ -60,7 +60,8 @@ impl<'a> Reader<'a> {
         Self { page, folder, shell, input, exit_codes, corrections: Vec::new() }
     }
 
-    /// Does what the block tells a reader to do. Panics if a command fails, or prints something else than the page shows.
+    /// Does what the block tells a reader to do. Panics if a command fails, or prints something else than the
+    /// page shows.
     pub fn follow(&mut self, block: &Block) {
         if block.has(Mark::Stopped) {
             self.run(block.line, "stop_brokers");
@@ -95,7 +96,8 @@ impl<'a> Reader<'a> {
         fs::write(&self.page.path, lines.concat()).unwrap();
     }
 
-    /// Runs a script, in which each command must succeed. The number of a `line` of the page names its output.
+    /// Runs a script, in which each command must succeed. The number of a `line` of the page names its
+    /// output.
     pub fn run(&mut self, line: usize, script: &str) {
         let log = self.log(line);
         self.exit_code(line, &format!("{{\n{script}\n}} >{} 2>&1 </dev/null; echo 0", log.display()));
@@ -136,7 +138,8 @@ impl<'a> Reader<'a> {
             let Example { command, output: shown, .. } = example;
             assert!(
                 may_take_time && began.elapsed() < TIMEOUT,
-                "{}:{line}: `{command}` has {fault}. The page shows:\n{shown}\nThe command prints:\n{printed}",
+                "{}:{line}: `{command}` has {fault}. The page shows:\n{shown}\nThe command prints:\n\
+                 {printed}",
                 self.page.path
             );
             pause_blocking(RETRY_PAUSE);

@@ -1,8 +1,10 @@
-//! A network for one test: each server has its own network namespace, and the test's namespace is the router. Packets between any
-//! two servers can be dropped silently or delayed, in one direction or in both. No route leads out of it.
+//! A network for one test: each server has its own network namespace, and the test's namespace is the router.
+//! Packets between any two servers can be dropped silently or delayed, in one direction or in both. No route
+//! leads out of it.
 //!
-//! The thread that creates the network must be alone in a new namespace ([`crate::scenario::run_in_network`]). Clients run there too. Child
-//! processes hold the namespaces, not names, so nothing is left after the test.
+//! The thread that creates the network must be alone in a new namespace
+//! ([`crate::scenario::run_in_network`]). Clients run there too. Child processes hold the namespaces, not
+//! names, so nothing is left after the test.
 
 mod proxy;
 mod shaper;
@@ -23,7 +25,8 @@ use crate::process::command;
 
 /// The servers' addresses are `10.200.N.2`, the router's `10.200.N.1`.
 pub(crate) const NET: &str = "10.200";
-/// The routing table that delivers packets to the router's proxies. Each shaper has one of the tables after it.
+/// The routing table that delivers packets to the router's proxies. Each shaper has one of the tables after
+/// it.
 const PROXY_TABLE: usize = 1000;
 /// An Ethernet address that no device has.
 const NOBODY: &str = "02:00:00:00:00:01";
@@ -68,7 +71,8 @@ impl Network {
         })
     }
 
-    /// Adds name servers. The brokers of a cluster then reach each other and etcd by names; clients still use addresses.
+    /// Adds name servers. The brokers of a cluster then reach each other and etcd by names; clients still use
+    /// addresses.
     pub fn with_names(mut self) -> Self {
         self.name_servers = Some(NameServers::start());
         self
@@ -144,7 +148,8 @@ impl Network {
         self.silent_hosts.push(number);
     }
 
-    /// Makes a server and the router send their frames to nobody. A routing rule would give an error to the clients, which run in the router.
+    /// Makes a server and the router send their frames to nobody. A routing rule would give an error to the
+    /// clients, which run in the router.
     fn wrong_neighbours(&self, verb: &str, number: u8) {
         let router = format!("{NET}.{number}.1");
         run("ip", &["neigh", verb, &address(number), "lladdr", NOBODY, "dev", &device(number)]).unwrap();
@@ -163,7 +168,8 @@ impl Network {
         self.shaped.push((from, to));
     }
 
-    /// Leads the connections from one server to a port of another through a proxy. No other packet passes in that direction any more.
+    /// Leads the connections from one server to a port of another through a proxy. No other packet passes in
+    /// that direction any more.
     pub fn add_proxy(&mut self, from: u8, to: u8, port: u16) -> Result<(), String> {
         let server = format!("{}:{port}", address(to)).parse().expect("an address");
         let listener = proxy::listen(&device(from), server).map_err(|error| format!("no proxy: {error}"))?;
@@ -218,12 +224,14 @@ fn device(number: u8) -> String {
     format!("host{number}")
 }
 
-/// Routes the packets from one server to another by this table. What a shaper or a proxy sends on does not match the rule again.
+/// Routes the packets from one server to another by this table. What a shaper or a proxy sends on does not
+/// match the rule again.
 fn divert(from: u8, to: u8, table: &str) -> Result<(), String> {
     run("ip", &["rule", "add", "iif", &device(from), "to", &address(to), "table", table])
 }
 
-/// A routing rule that drops forwarded packets silently, also those of open connections, without a packet filter.
+/// A routing rule that drops forwarded packets silently, also those of open connections, without a packet
+/// filter.
 fn rule(verb: &str, from: u8, to: u8) {
     let from = address(from);
     let to = address(to);

@@ -1,5 +1,5 @@
-//! A transparent TCP proxy in the router, like the sidecar of a pod. While it stalls, the kernel still accepts connections and
-//! acknowledges bytes.
+//! A transparent TCP proxy in the router, like the sidecar of a pod. While it stalls, the kernel still
+//! accepts connections and acknowledges bytes.
 
 use std::io;
 use std::net::SocketAddr;

@@ -1,4 +1,5 @@
-//! Delays and drops the packets that are routed to a TUN device. Not every kernel has netem, which does the same.
+//! Delays and drops the packets that are routed to a TUN device. Not every kernel has netem, which does the
+//! same.
 
 use std::fs::File;
 use std::io::{self, Read as _, Write as _};

@@ -1,7 +1,8 @@
-//! Makes a broker's log directory as slow as a cloud volume, with a preloaded library. A test can count its calls, and hold them.
+//! Makes a broker's log directory as slow as a cloud volume, with a preloaded library. A test can count its
+//! calls, and hold them.
 //!
-//! A call is named `sync /PATH`, with the path within the log directory, or `read`, which loads absent pages of a map. Methods choose calls
-//! by the beginning of that name.
+//! A call is named `sync /PATH`, with the path within the log directory, or `read`, which loads absent pages
+//! of a map. Methods choose calls by the beginning of that name.
 
 use std::fs::{self, File};
 use std::io::Write as _;
@@ -65,7 +66,8 @@ impl Hold {
     /// Completes the calls that wait now, and holds the next ones.
     pub fn complete_waiting(&mut self) {
         let next = replace_with_locked(&self.path, &self.prefix);
-        // Closing is not enough while another test starts a process, which shares the descriptor for a moment.
+        // Closing is not enough while another test starts a process, which shares the descriptor for a
+        // moment.
         self.lock.unlock().expect("it is locked");
         self.lock = next;
     }

@@ -6,16 +6,19 @@ use crate::process::command;
 use crate::{program, skip};
 
 /// System calls that change files, or send changes to etcd.
-const STEPS: &str = "write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,rename,renameat,renameat2,unlink,unlinkat,link,linkat,mkdir,\
-mkdirat,rmdir,ftruncate,fallocate,fsync,fdatasync,msync,copy_file_range,fchmod,fchown";
-/// How long `strace` delays each step. In this time, `kill.sh` kills the process; if it is late, the process ends some steps later.
+const STEPS: &str = "write,writev,pwrite64,pwritev,pwritev2,sendto,sendmsg,rename,renameat,renameat2,unlink,\
+    unlinkat,link,linkat,mkdir,mkdirat,rmdir,ftruncate,fallocate,fsync,fdatasync,msync,copy_file_range,\
+    fchmod,fchown";
+/// How long `strace` delays each step. In this time, `kill.sh` kills the process; if it is late, the process
+/// ends some steps later.
 const DELAY: &str = "1ms";
 /// More steps than any of these commands has.
 const STEPS_MAX: usize = 20_000;
 /// After one of so many steps, the process is killed. `make steps` sets `KETCD_STEPS` to 1.
 const STRIDE: usize = 61;
 
-/// Calls `attempt` with a program that kills a command after its first, second, ... step, until the command completes.
+/// Calls `attempt` with a program that kills a command after its first, second, ... step, until the command
+/// completes.
 pub fn at_every_step(mut attempt: impl FnMut(&[String]) -> bool) {
     let stride = std::env::var("KETCD_STEPS").map_or(STRIDE, |stride| stride.parse().unwrap());
     let mut steps = (1..STEPS_MAX).step_by(stride);

@@ -1,4 +1,5 @@
-//! Consumer groups of the new protocol (KIP-848): requests, group configuration, and the feature `group.version`.
+//! Consumer groups of the new protocol (KIP-848): requests, group configuration, and the feature
+//! `group.version`.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,5 @@
-//! Group requests that are far too large: they are served or refused with limited memory, and other groups are not affected.
+//! Group requests that are far too large: they are served or refused with limited memory, and other groups
+//! are not affected.
 
 use harness::client::{connect, text};
 use harness::in_time;
@@ -61,7 +62,8 @@ async fn join_flood_in_one_group_does_not_block_other_groups() {
     let topic = topic(&mut peer, "flood").await.name;
     let mut first = ClassicMember::new(shared(), &fresh_name("flood"), 3).await;
     first.lead_alone("all").await;
-    // Before the version that requires a member id, each join without an id adds a member, and all wait for the first member.
+    // Before the version that requires a member id, each join without an id adds a member, and all wait for
+    // the first member.
     let mut sockets = Vec::new();
     for _ in 0..20 {
         let mut socket = wire::open(shared()).await;
@@ -79,7 +81,8 @@ async fn join_flood_in_one_group_does_not_block_other_groups() {
     others_are_served(&topic).await;
 }
 
-/// A group is stored as one record, which must fit into a segment of its log. A group that would exceed it accepts no more members.
+/// A group is stored as one record, which must fit into a segment of its log. A group that would exceed it
+/// accepts no more members.
 #[tokio::test]
 async fn members_with_huge_metadata_fill_only_their_group() {
     const MEMBERS: usize = 8;
@@ -115,7 +118,8 @@ async fn members_with_huge_metadata_fill_only_their_group() {
     broker.stop().await;
 }
 
-/// An assigned member id is kept until it is used or its session expires, and counts as a member of the group.
+/// An assigned member id is kept until it is used or its session expires, and counts as a member of the
+/// group.
 #[tokio::test]
 async fn pending_member_ids_are_limited_by_the_group_size() {
     crowd_asks_for_member_ids(2_000).await;

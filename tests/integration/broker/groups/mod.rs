@@ -1,4 +1,5 @@
-//! Classic groups over real connections. The coordinator's transcripts test its logic; these tests check the protocol.
+//! Classic groups over real connections. The coordinator's transcripts test its logic; these tests check the
+//! protocol.
 
 mod consumer;
 mod hostile;

@@ -374,8 +374,8 @@ impl RequestBuilder<'_> {
         GroupId(text(self.name()))
     }
 
-    /// A new group for a member that joins, so that it does not wait for other members. If nothing may change, an unknown member of an
-    /// unknown group.
+    /// A new group for a member that joins, so that it does not wait for other members. If nothing may
+    /// change, an unknown member of an unknown group.
     fn joined_group(&self) -> (GroupId, StrBytes) {
         if self.subject.changes {
             (GroupId(text(&fresh_name("sample-group"))), StrBytes::default())

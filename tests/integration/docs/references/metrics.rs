@@ -1,4 +1,5 @@
-//! The table of metrics. A broker leaves out those without samples, and composes the names of others, so both source and output are read.
+//! The table of metrics. A broker leaves out those without samples, and composes the names of others, so both
+//! source and output are read.
 
 use std::collections::{BTreeMap, BTreeSet};
 

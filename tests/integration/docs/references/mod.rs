@@ -1,4 +1,5 @@
-//! The tables of the manual that repeat the code. Each stands between two marks in its page, and `KETCD_BLESS=1` writes it again.
+//! The tables of the manual that repeat the code. Each stands between two marks in its page, and
+//! `KETCD_BLESS=1` writes it again.
 
 mod alerts;
 mod comments;

@@ -17,7 +17,8 @@ const CONNECTIONS: usize = 15_000;
 const MEMORY_BYTES: usize = 256 * MIB;
 /// One address may not have all connections.
 const ADDRESSES: usize = 4;
-/// These connections fit into the broker's backlog. With more, the kernel drops some and the client repeats them after a second.
+/// These connections fit into the broker's backlog. With more, the kernel drops some and the client repeats
+/// them after a second.
 const CONCURRENT_CONNECTIONS: usize = 500;
 /// After this time the broker closes a connection that has not logged in.
 const LOGIN_TIME: Duration = Duration::from_secs(10);

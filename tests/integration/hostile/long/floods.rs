@@ -58,7 +58,8 @@ fn hostile_clients_neither_stop_a_small_broker_nor_its_normal_clients() {
         let machine = machine.stop();
         broker.is_well_after(name, before);
         println!(
-            "{name:26} normal client: median {:>8.2?}, p99 {:>8.2?}, longest {:>8.2?}; loopback: p99 {:>8.2?}; then {} MiB",
+            "{name:26} normal client: median {:>8.2?}, p99 {:>8.2?}, longest {:>8.2?}; loopback: p99 \
+             {:>8.2?}; then {} MiB",
             normal_client.median,
             normal_client.p99,
             normal_client.longest,

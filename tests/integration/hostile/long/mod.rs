@@ -1,9 +1,11 @@
-//! Clients that use up the broker's resources. After each test the broker runs, has not panicked, and has freed its memory.
+//! Clients that use up the broker's resources. After each test the broker runs, has not panicked, and has
+//! freed its memory.
 //!
 //! - [`connections`]: as many connections as the broker accepts, without a login.
-//! - [`floods`]: half-sent frames, the largest frames, batches and look-ups that decompress to gigabytes, fetch sessions for
-//!   partitions that do not exist, clients that do not read. A normal client runs at the same time: all its requests are
-//!   answered, and their latency is printed next to that of the machine's loopback (`make hostile`).
+//! - [`floods`]: half-sent frames, the largest frames, batches and look-ups that decompress to gigabytes,
+//!   fetch sessions for partitions that do not exist, clients that do not read. A normal client runs at the
+//!   same time: all its requests are answered, and their latency is printed next to that of the machine's
+//!   loopback (`make hostile`).
 //! - [`large_log`]: normal clients, but more records than memory.
 
 mod connections;

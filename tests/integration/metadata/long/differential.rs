@@ -1,4 +1,5 @@
-//! Compares the embedded etcd with a real server: the same random requests must get the same answers, word for word.
+//! Compares the embedded etcd with a real server: the same random requests must get the same answers, word
+//! for word.
 //!
 //! `KETCD_SEED=<number>` runs one seed; a failure message contains its seed.
 
@@ -274,7 +275,8 @@ fn answers_like(kind: Kind) {
                 let request = request(&mut random, newest);
                 let expected = ask(&mut real.client, request.clone()).await;
                 let mut got = ask(&mut embedded.client, request.clone()).await;
-                // If there are several reasons to refuse a transaction, old servers return a different one first.
+                // If there are several reasons to refuse a transaction, old servers return a different one
+                // first.
                 let both_refused = got.0.contains("etcdserver:") && expected.0.contains("etcdserver:");
                 if kind == Kind::Debian && matches!(request, Request::Txn(_)) && both_refused {
                     got.0.clone_from(&expected.0);

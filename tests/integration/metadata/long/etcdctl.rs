@@ -40,7 +40,8 @@ fn etcdctl_shows_and_changes_the_embedded_store(release: Release) {
         assert_eq!(etcdctl(&program, &backend, &["del", "k"]).await, "1\n");
         let granted = etcdctl(&program, &backend, &["lease", "grant", "30"]).await;
         assert!(granted.contains("granted with TTL(30s)"), "{granted}");
-        // For some requests to a single endpoint, 3.4 sends an invalid :authority, which the HTTP/2 library refuses correctly.
+        // For some requests to a single endpoint, 3.4 sends an invalid :authority, which the HTTP/2 library
+        // refuses correctly.
         if release == Release::Current {
             let status = etcdctl(&program, &backend, &["endpoint", "status"]).await;
             assert!(status.contains(ketcd::embedded_etcd::API_VERSION), "{status}");

@@ -57,7 +57,8 @@ fn connects_to_server_that_requires_client_certificates_also_after_their_renewal
         })
         .await;
         metadata.close().await;
-        // Without the client certificate or the server's authority, there is no session, and the error contains the reason.
+        // Without the client certificate or the server's authority, there is no session, and the error
+        // contains the reason.
         for tls in [TlsOptions { identity: None, ..tls.clone() }, TlsOptions { ca: None, ..tls.clone() }] {
             let mut bad = good.clone();
             default_limits(&mut bad);

@@ -1,5 +1,5 @@
-//! A cluster of Apache Kafka moves to ketcd (`ketcd adopt`) and back (`ketcd export-kraft`). Kafka's tools and `python/moving.py` fill it.
-//! Its answers to both are compared with those of ketcd.
+//! A cluster of Apache Kafka moves to ketcd (`ketcd adopt`) and back (`ketcd export-kraft`). Kafka's tools
+//! and `python/moving.py` fill it. Its answers to both are compared with those of ketcd.
 
 use std::path::{Path, PathBuf};
 use std::process::Output;
@@ -185,7 +185,8 @@ fn state_by_tools(bootstrap: String) -> Vec<String> {
     printed
 }
 
-/// Moves a cluster of `brokers` brokers, each with the log directories `log_dirs`: after kill -9, after a clean stop, and back.
+/// Moves a cluster of `brokers` brokers, each with the log directories `log_dirs`: after kill -9, after a
+/// clean stop, and back.
 fn moves_to_ketcd_and_back(brokers: usize, log_dirs: &[&str]) {
     let _permit = Weight::Heavy.take();
     let homes = |_| directory();

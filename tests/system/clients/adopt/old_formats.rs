@@ -1,4 +1,5 @@
-//! Two brokers of Kafka 2.8 with the message formats 0 and 1, and without topic ids: their conversion, and kills of the commands.
+//! Two brokers of Kafka 2.8 with the message formats 0 and 1, and without topic ids: their conversion, and
+//! kills of the commands.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fs;

@@ -42,7 +42,8 @@ const FILL: [(&str, &str); 13] = [
     ("TopicCommand", "--create --topic payments"),
     (
         "TopicCommand",
-        "--create --topic state --config cleanup.policy=compact --config segment.ms=1 --config min.cleanable.dirty.ratio=0.01",
+        "--create --topic state --config cleanup.policy=compact --config segment.ms=1 --config \
+         min.cleanable.dirty.ratio=0.01",
     ),
     ("TopicCommand", "--create --topic bulk --partitions 1 --config segment.bytes=33554432"),
     (CONFIGS, "--alter --user alice --add-config SCRAM-SHA-512=[password=secret]"),
@@ -82,8 +83,9 @@ impl Move {
             [("admin", "PLAIN", "plain.Plain"), ("alice", "SCRAM-SHA-512", "scram.Scram")]
         {
             let settings = format!(
-                "bootstrap.servers={}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\nsasl.jaas.config=\
-                 org.apache.kafka.common.security.{module}LoginModule required username=\"{user}\" password=\"secret\";",
+                "bootstrap.servers={}\nsecurity.protocol=SASL_PLAINTEXT\nsasl.mechanism={mechanism}\n\
+                 sasl.jaas.config=org.apache.kafka.common.security.{module}LoginModule required \
+                 username=\"{user}\" password=\"secret\";",
                 this.bootstrap()
             );
             std::fs::write(this.path(user), settings).unwrap();
@@ -166,7 +168,8 @@ impl Move {
         clients
     }
 
-    /// Takes over one broker, with Kafka's file as ketcd's settings or with none. Returns whether it succeeded, and the output.
+    /// Takes over one broker, with Kafka's file as ketcd's settings or with none. Returns whether it
+    /// succeeded, and the output.
     fn adopt(&self, id: usize, has_settings: bool) -> (bool, String) {
         let KafkaBroker { log_dir, properties, .. } = &self.kafka[id - 1];
         let mut command = program::command();

@@ -1,4 +1,5 @@
-//! The broker is killed during commits and rebalances: acknowledged commits survive, and every group continues.
+//! The broker is killed during commits and rebalances: acknowledged commits survive, and every group
+//! continues.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -52,8 +53,8 @@ impl<'a> Group<'a> {
         }
     }
 
-    /// The committed offsets, read with `reader`, are at least those that were acknowledged. (librdkafka's admin client may take longer
-    /// than a minute to reconnect.)
+    /// The committed offsets, read with `reader`, are at least those that were acknowledged. (librdkafka's
+    /// admin client may take longer than a minute to reconnect.)
     fn expect_commits(&self, reader: Family, before: &BTreeMap<String, u64>) {
         let command = json!({"do": "committed", "group": self.name, "topic": TOPIC});
         let response = self.clients.until(reader, &command, |response| response.get("offsets").is_some());

@@ -59,7 +59,8 @@ impl<'a> LargeGroup<'a> {
         self.committed = now;
     }
 
-    /// Every partition has one owner, every record was consumed, and all events that the members saw were valid.
+    /// Every partition has one owner, every record was consumed, and all events that the members saw were
+    /// valid.
     fn settle(&mut self) {
         let all = all_of(&self.topic, PARTITIONS);
         let mut members: Vec<&mut Member<'_>> = self.members.iter_mut().collect();

@@ -38,7 +38,8 @@ pub struct MemberState {
 }
 
 impl<'a> Member<'a> {
-    /// Joins with the configuration `settings`, see [`Variant::joining`], in the program that all tests of the client share.
+    /// Joins with the configuration `settings`, see [`Variant::joining`], in the program that all tests of
+    /// the client share.
     pub fn join(clients: &'a Clients, variant: Variant, settings: &Value) -> Self {
         Self::start(clients, variant, settings, None)
     }
@@ -197,7 +198,8 @@ pub fn times_consumed<'a>(
     times
 }
 
-/// Waits until the members, together with the records in `before`, have seen every offset below `end` of every partition.
+/// Waits until the members, together with the records in `before`, have seen every offset below `end` of
+/// every partition.
 pub fn all_consumed(
     members: &mut [&mut Member<'_>],
     before: &[(Partition, u64)],

@@ -1,4 +1,5 @@
-//! A group moves from the classic protocol to the consumer protocol (KIP-848) and back, member by member, while it consumes.
+//! A group moves from the classic protocol to the consumer protocol (KIP-848) and back, member by member,
+//! while it consumes.
 
 use serde_json::json;
 

@@ -30,7 +30,8 @@ fn pattern_subscription_finds_existing_topics() {
             settled(&mut [&mut member], &wanted);
             all_consumed(&mut [&mut member], &[], &wanted, 5);
             if variant.modern {
-                // The broker resolves the pattern, so the client finds a new topic without requesting all topics.
+                // The broker resolves the pattern, so the client finds a new topic without requesting all
+                // topics.
                 let late = format!("{group}-three");
                 clients.create_topic(clients.creator(), &late, 1, &json!({}));
                 produce(clients, variant, &late, 1, 5);

@@ -94,7 +94,8 @@ fn two_then_three_then_one_member_consume_each_record_once() {
             let joining = variant.joining(&topic, &topic);
             let mut a = Member::join(clients, variant, &joining);
             let mut b = Member::join(clients, variant, &joining);
-            // A join takes partitions from running members, so a client that would repeat records gets none until the group has settled.
+            // A join takes partitions from running members, so a client that would repeat records gets none
+            // until the group has settled.
             let repeats = variant.repeats_records_that_arrive_in_a_rebalance();
             if !repeats {
                 more();
@@ -105,7 +106,8 @@ fn two_then_three_then_one_member_consume_each_record_once() {
 
             let mut c = Member::join(clients, variant, &joining);
             if repeats {
-                // The other two may give up their partitions in different rebalances, and the group looks settled between those.
+                // The other two may give up their partitions in different rebalances, and the group looks
+                // settled between those.
                 c.until("a third of the partitions", |_, seen| seen.assigned.len() == all.len() / 3);
             } else {
                 more();
@@ -117,7 +119,8 @@ fn two_then_three_then_one_member_consume_each_record_once() {
             a.leave();
             more();
             if variant.cooperative() && !variant.modern {
-                // Such a member consumes during a rebalance, but cannot commit until that ends. If it left now, records would be repeated.
+                // Such a member consumes during a rebalance, but cannot commit until that ends. If it left
+                // now, records would be repeated.
                 settled(&mut [&mut b, &mut c], &all);
             }
             b.leave();

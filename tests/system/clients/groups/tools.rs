@@ -67,7 +67,8 @@ fn kafka_consumer_groups_describes_resets_and_deletes() {
         let about =
             |more: &[&str]| tools.run(GROUPS, &[&["--bootstrap-server", "@"], &group[..], more].concat());
         let reset = ["--reset-offsets", "--topic", &topic, "--to-offset", "3"];
-        // The tool refuses to reset offsets of an active group: it prints a message, changes nothing and exits with 0.
+        // The tool refuses to reset offsets of an active group: it prints a message, changes nothing and
+        // exits with 0.
         assert_contains(&about(&[&reset[..], &["--execute"]].concat()), &["inactive"]);
         assert!(committed(clients, variant, &topic, &topic).into_values().eq([10; 2]));
         member.leave();
@@ -134,7 +135,8 @@ fn kafkas_tools_read_the_offsets_topic() {
     assert!(!dump.contains("could not") && !dump.contains("unknown key"), "{dump}");
 }
 
-/// A copy of a segment of the offsets topic without the zeros at the end of the active segment, which the tool would parse as records.
+/// A copy of a segment of the offsets topic without the zeros at the end of the active segment, which the
+/// tool would parse as records.
 fn whole(segment: &Path, copies: &Path) -> Option<String> {
     let directory = segment.parent()?.file_name()?;
     if !directory.to_string_lossy().starts_with("__consumer_offsets-") {

@@ -51,37 +51,41 @@ impl Variant {
         format!("{}-{protocol}{strategy}", self.family.name())
     }
 
-    /// A name for a topic or group of this variant's test, also unique on a broker that an earlier test run used.
+    /// A name for a topic or group of this variant's test, also unique on a broker that an earlier test run
+    /// used.
     pub fn own(self, what: &str) -> String {
         format!("{what}-{}-{}", self.name(), std::process::id())
     }
 
-    /// Whether members keep consuming the partitions that they keep in a rebalance. franz-go is cooperative by default.
+    /// Whether members keep consuming the partitions that they keep in a rebalance. franz-go is cooperative
+    /// by default.
     pub fn cooperative(self) -> bool {
         self.modern || self.strategy == Some("cooperative-sticky") || self.family == FranzGo
     }
 
-    /// Whether the client supports `group.instance.id`. When a static member of franz-go leaves with the consumer protocol, its request
-    /// lacks the id and Kafka refuses it, as if the member had died.
+    /// Whether the client supports `group.instance.id`. When a static member of franz-go leaves with the
+    /// consumer protocol, its request lacks the id and Kafka refuses it, as if the member had died.
     pub fn has_static_members(self) -> bool {
         self.family != Kafkajs && !(self.family == FranzGo && self.modern)
     }
 
-    /// Whether a member commits the records it returned before it gives up partitions. kafkajs commits after a batch, so a rebalance
-    /// during a batch makes the next member read it again.
+    /// Whether a member commits the records it returned before it gives up partitions. kafkajs commits after
+    /// a batch, so a rebalance during a batch makes the next member read it again.
     pub fn commits_before_it_gives_away(self) -> bool {
         self.family != Kafkajs
     }
 
-    /// Whether a member with auto commit gives up partitions without committing the records that it returned during that rebalance.
-    /// Java's classic cooperative consumer commits before it joins, keeps consuming, and then revokes without another commit, so the
-    /// next owner repeats those records, with Apache Kafka too. The other classic clients either return no records during a rebalance
-    /// or commit when they revoke, as all clients of the consumer protocol do.
+    /// Whether a member with auto commit gives up partitions without committing the records that it returned
+    /// during that rebalance. Java's classic cooperative consumer commits before it joins, keeps consuming,
+    /// and then revokes without another commit, so the next owner repeats those records, with Apache Kafka
+    /// too. The other classic clients either return no records during a rebalance or commit when they revoke,
+    /// as all clients of the consumer protocol do.
     pub fn repeats_records_that_arrive_in_a_rebalance(self) -> bool {
         self.family == Java && !self.modern && self.cooperative()
     }
 
-    /// The configuration of a member that has a long session, commits as the client does by default, and reads from the beginning.
+    /// The configuration of a member that has a long session, commits as the client does by default, and
+    /// reads from the beginning.
     pub fn joining(self, group: &str, topic: &str) -> Value {
         let protocol = if self.modern { "consumer" } else { "classic" };
         json!({
@@ -91,7 +95,8 @@ impl Variant {
     }
 }
 
-/// Runs `case` concurrently for each variant that `applies` accepts; panics with the names of those that failed.
+/// Runs `case` concurrently for each variant that `applies` accepts; panics with the names of those that
+/// failed.
 pub fn for_each_variant(applies: impl Fn(Variant) -> bool, case: impl Fn(Variant) + Sync) {
     let only = std::env::var("KETCD_TEST_FLAVOUR").unwrap_or_default();
     let mut variants = Vec::new();

@@ -18,7 +18,8 @@ const TRANSACTION: usize = 50;
 fn copier(bootstrap: &str, from: &str, to: &str) -> Agent {
     let mut command = harness::Java::Kafka
         .command(&["-Dlog4j2.level=ERROR", "org.apache.kafka.tools.TransactionalMessageCopier"]);
-    // Without a group, it reads its offset before it ends the transaction of its predecessor. That read never ends if the transaction has offsets.
+    // Without a group, it reads its offset before it ends the transaction of its predecessor. That read never
+    // ends if the transaction has offsets.
     command.args([
         "--broker-list",
         bootstrap,

@@ -1,6 +1,7 @@
 //! Transactions with real clients.
 //!
-//! Each client program knows these commands. Records have numbers as values; number `n` goes to partition `n % partitions`.
+//! Each client program knows these commands. Records have numbers as values; number `n` goes to partition
+//! `n % partitions`.
 //!
 //! | command | |
 //! |---|---|
@@ -89,7 +90,8 @@ impl<'a> Producer<'a> {
         if response.get("error").is_some() { Err(response) } else { Ok(()) }
     }
 
-    /// After an error: aborts the transaction, if the client does not do that by itself, and begins the next one as soon as it can.
+    /// After an error: aborts the transaction, if the client does not do that by itself, and begins the next
+    /// one as soon as it can.
     pub fn recover_and_send(&self, topic: &str, numbers: std::ops::Range<usize>) {
         self.clients.try_ask(self.family, &self.end_command("abort"));
         let send = self.send_command(topic, &numbers);

@@ -10,8 +10,8 @@ use crate::clients::family::Family;
 use crate::clients::fixture::{Clients, with};
 
 const INVALID_PRODUCER_EPOCH: i64 = 47;
-/// Codes that tell a producer that a newer one has its transactional id: `INVALID_PRODUCER_EPOCH`, `PRODUCER_FENCED`, and the code that
-/// librdkafka has for both.
+/// Codes that tell a producer that a newer one has its transactional id: `INVALID_PRODUCER_EPOCH`,
+/// `PRODUCER_FENCED`, and the code that librdkafka has for both.
 const FENCED: [i64; 3] = [INVALID_PRODUCER_EPOCH, 90, -144];
 
 /// A name for topics, groups and transactional ids, also unique on a broker that an earlier test run used.
@@ -83,7 +83,8 @@ pub fn offsets_commit(clients: &Clients, family: Family, name: &str) {
 
 pub fn producer_continues_after_its_transaction_timed_out(family: Family) {
     let Some(clients) = &with(family) else { return };
-    // The timeout also applies to the steps that must succeed. If they take as long on a busy machine, the test needs a longer one.
+    // The timeout also applies to the steps that must succeed. If they take as long on a busy machine, the
+    // test needs a longer one.
     let passes = [1, 4, 16, 64].map(Duration::from_secs).into_iter().any(|timeout| {
         let result = continues_after_timeout(clients, family, timeout);
         result

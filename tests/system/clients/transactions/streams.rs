@@ -17,8 +17,8 @@ fn digits_below(end: u64) -> [usize; DIGITS] {
     counts
 }
 
-/// Streams counts the digits of numbers as a word count does; see `java/Digits.java`. It writes each new count, so a record that is
-/// processed twice or never changes all counts after it.
+/// Streams counts the digits of numbers as a word count does; see `java/Digits.java`. It writes each new
+/// count, so a record that is processed twice or never changes all counts after it.
 #[test]
 fn kafka_streams_counts_exactly_once_although_broker_is_killed() {
     if let Some(why) = Java.missing() {

@@ -42,7 +42,8 @@ fn transactions_command_finds_and_aborts_an_open_transaction() {
         assert_contains(&described, &[&format!("{name}-{partition}")]);
     }
 
-    // ProducerId ProducerEpoch LatestCoordinatorEpoch LastSequence LastTimestamp CurrentTransactionStartOffset
+    // ProducerId ProducerEpoch LatestCoordinatorEpoch LastSequence LastTimestamp
+    // CurrentTransactionStartOffset
     let partition = ["--topic", &name, "--partition", "1"];
     let writing = [&["describe-producers"], &partition[..]].concat();
     let open = command(&writing);
@@ -53,7 +54,8 @@ fn transactions_command_finds_and_aborts_an_open_transaction() {
     let hanging = command(&["find-hanging", "--topic", &name, "--max-transaction-timeout", "0"]);
     assert_eq!(rows(&hanging), Vec::<Vec<&str>>::new());
 
-    // Kafka's broker aborts what the partition has of the transaction. The coordinator does not know, and the producer continues.
+    // Kafka's broker aborts what the partition has of the transaction. The coordinator does not know, and the
+    // producer continues.
     command(&[&["abort"], &partition[..], &["--start-offset", "0"]].concat());
     assert_eq!(rows(&command(&writing))[0][5], "None");
     producer.commit();

@@ -1,4 +1,5 @@
-//! Both versions of the transaction protocol: with `transaction.version=2`, the epoch of a producer changes with each transaction (KIP-890).
+//! Both versions of the transaction protocol: with `transaction.version=2`, the epoch of a producer changes
+//! with each transaction (KIP-890).
 
 use harness::{Broker, skip};
 

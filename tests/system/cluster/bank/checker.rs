@@ -1,5 +1,5 @@
-//! Checks a history of transactions. The partitions are read independently of each other, so a reader applies a transaction to its
-//! balances when it has read the last record of it.
+//! Checks a history of transactions. The partitions are read independently of each other, so a reader applies
+//! a transaction to its balances when it has read the last record of it.
 
 use std::collections::{BTreeMap, HashMap};
 use std::fmt;
@@ -58,7 +58,8 @@ impl fmt::Display for Report {
         let (read, unknown) = self.unknown;
         writeln!(
             f,
-            "{} committed records in {} transactions checked with {} readers, {} aborted transactions, {unknown} with an unknown result ({read} committed)",
+            "{} committed records in {} transactions checked with {} readers, {} aborted transactions, \
+             {unknown} with an unknown result ({read} committed)",
             self.committed_records, self.committed, self.readers, self.aborted
         )?;
         writeln!(
@@ -108,7 +109,8 @@ struct Reader {
     total: i64,
     /// The number of records by partition.
     records: BTreeMap<i32, i64>,
-    /// The end of the last receipt and the sum of their counts, by partition with receipts and copied partition.
+    /// The end of the last receipt and the sum of their counts, by partition with receipts and copied
+    /// partition.
     copied: BTreeMap<(i32, i32), (i64, i64)>,
 }
 

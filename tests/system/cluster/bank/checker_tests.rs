@@ -1,4 +1,5 @@
-//! Tests the checker with handwritten histories: a valid one passes, and each kind of violation is reported as its class.
+//! Tests the checker with handwritten histories: a valid one passes, and each kind of violation is reported
+//! as its class.
 
 use harness::load::history::{Entry, Op, Part, Receipt, State, Transfers};
 

@@ -1,21 +1,25 @@
 //! Transfers between accounts as transactions, while the test injects faults.
 //!
-//! Two programs run, because their libraries use different transaction protocols: Apache Kafka's client (`Bank.java`: a new epoch for each
-//! transaction, KIP-890) and librdkafka (`bank.py`). Each has
-//! - several producers. One transaction has 1 to 250 transfers; a transfer is two records, one takes an amount from an account and one
-//!   adds it to an account in another partition. Some transactions are aborted, some are left open while a new producer takes over the
-//!   transactional id. The last one of each producer stays open at the end.
-//! - a copier: it reads all accounts with `read_committed` and writes receipts for what it read, in one transaction with its offsets.
+//! Two programs run, because their libraries use different transaction protocols: Apache Kafka's client
+//! (`Bank.java`: a new epoch for each transaction, KIP-890) and librdkafka (`bank.py`). Each has
+//! - several producers. One transaction has 1 to 250 transfers; a transfer is two records, one takes an
+//!   amount from an account and one adds it to an account in another partition. Some transactions are
+//!   aborted, some are left open while a new producer takes over the transactional id. The last one of each
+//!   producer stays open at the end.
+//! - a copier: it reads all accounts with `read_committed` and writes receipts for what it read, in one
+//!   transaction with its offsets.
 //! - a reader with `read_committed`.
 //!
-//! Both programs have the arguments `bank BOOTSTRAP TOPIC PARTITIONS FIRST_PRODUCER PRODUCERS PER_SECOND TIMEOUT_MS RECEIPTS`: the
-//! partitions with accounts, the number of the first producer, the records per second of each producer, the transaction timeout, and the
-//! partition for receipts. A transfer is `producer/transaction/number/amount`, where the number counts the records of the transaction in
-//! its partition. A receipt is `partition/from/to/count`.
+//! Both programs have the arguments `bank BOOTSTRAP TOPIC PARTITIONS FIRST_PRODUCER PRODUCERS PER_SECOND
+//! TIMEOUT_MS RECEIPTS`: the partitions with accounts, the number of the first producer, the records per
+//! second of each producer, the transaction timeout, and the partition for receipts. A transfer is
+//! `producer/transaction/number/amount`, where the number counts the records of the transaction in its
+//! partition. A receipt is `partition/from/to/count`.
 //!
-//! On standard input: `stop` ends the producers, `settle {"0": 17, ...}` the copier as soon as it copied everything below these offsets,
-//! `drain {...}` the reader. `reread {...}`, only in `bank.py`, reads everything once more with a new reader.
-//! The end of the input ends everything. A line `{"done": ...}` answers each.
+//! On standard input: `stop` ends the producers, `settle {"0": 17, ...}` the copier as soon as it copied
+//! everything below these offsets, `drain {...}` the reader. `reread {...}`, only in `bank.py`, reads
+//! everything once more with a new reader. The end of the input ends everything. A line `{"done": ...}`
+//! answers each.
 
 mod checker;
 mod checker_tests;
@@ -62,7 +66,8 @@ pub struct Bank {
 }
 
 impl Bank {
-    /// Creates the topic, starts the programs and waits until every producer has committed. `None` if a program is missing.
+    /// Creates the topic, starts the programs and waits until every producer has committed. `None` if a
+    /// program is missing.
     pub async fn start(cluster: &Cluster, work: Workload) -> Option<Self> {
         let partitions = PARTITIONS + FAMILIES.len() as i32;
         cluster.create_topic(TOPIC, partitions, 3, work.configs).await;
@@ -148,7 +153,8 @@ impl Bank {
         }
     }
 
-    /// Ends the transactions after the last fault, waits until none is open, reads everything and checks the history.
+    /// Ends the transactions after the last fault, waits until none is open, reads everything and checks the
+    /// history.
     pub async fn finish(mut self, cluster: &mut Cluster) -> Report {
         cluster.heal();
         self.progress("after the last fault").await;
@@ -178,7 +184,8 @@ impl Bank {
         report
     }
 
-    /// Reads the topic from its start, which is in the bucket by now. The other readers got most records from the disks.
+    /// Reads the topic from its start, which is in the bucket by now. The other readers got most records from
+    /// the disks.
     async fn reread(&mut self, ends: &BTreeMap<i32, i64>) {
         let agent = self.agents.iter_mut().find(|agent| matches!(agent.family, Family::Librdkafka)).unwrap();
         agent.tell(&format!("reread {}", serde_json::to_string(ends).unwrap()));

@@ -12,8 +12,8 @@ use ketcd::client::{BrokerConn, ClientError};
 const OFFSETS_TOPIC: &str = "__consumer_offsets";
 const OPEN_STATES: [&str; 3] = ["Ongoing", "PrepareCommit", "PrepareAbort"];
 
-/// Waits until no coordinator has an open transaction, and the last stable offset of every partition is its high watermark. Returns how
-/// long that took, or what is still open after [`TIMEOUT`].
+/// Waits until no coordinator has an open transaction, and the last stable offset of every partition is its
+/// high watermark. Returns how long that took, or what is still open after [`TIMEOUT`].
 pub async fn until_none(cluster: &Cluster, topic: &Leaders) -> Result<Duration, String> {
     let wait = Wait::until("no transaction is open").times(2);
     let offsets = Leaders::new(&cluster.bootstraps(), OFFSETS_TOPIC, super::REQUEST_TIMEOUT, &History::new());

@@ -26,14 +26,15 @@ fn run(history: impl AsyncFnOnce(&mut Operator)) {
     });
 }
 
-/// The load writes to all topics, so each of them may have strays after brokers were killed: see [`reelect_successor_of_leader`].
+/// The load writes to all topics, so each of them may have strays after brokers were killed: see
+/// [`reelect_successor_of_leader`].
 fn strays_of(operator: &Operator, topic: &str) -> Vec<Value> {
     let strays = operator.attempt("topic strays -o json").json();
     strays.as_array().unwrap().iter().filter(|stray| stray["topic"] == topic).cloned().collect()
 }
 
-/// Kills a leader with a record that no follower has. Its successor is killed too, and reelected before the old leader returns. That one
-/// cannot tell whether the successor has lost the record, and sets it aside.
+/// Kills a leader with a record that no follower has. Its successor is killed too, and reelected before the
+/// old leader returns. That one cannot tell whether the successor has lost the record, and sets it aside.
 async fn reelect_successor_of_leader(operator: &mut Operator, topic: &str) {
     let partition = operator.cluster.view(topic).await.partitions.remove(&0).unwrap();
     let mut followers = partition.replicas;

@@ -1,4 +1,5 @@
-//! What happens to the cluster beside restores. A record that was acknowledged and is on some disk must be in its topic or in a stray afterwards.
+//! What happens to the cluster beside restores. A record that was acknowledged and is on some disk must be in
+//! its topic or in a stray afterwards.
 
 use std::fs::File;
 use std::time::Duration;
@@ -55,7 +56,8 @@ impl Operator {
         }
     }
 
-    /// All brokers lose power. Of each partition, one replica has all records, and that is not its leader if there are others.
+    /// All brokers lose power. Of each partition, one replica has all records, and that is not its leader if
+    /// there are others.
     pub(super) async fn lose_power(&mut self) {
         let mut shortened = Vec::new();
         for topic in self.records.names(false) {
@@ -105,7 +107,8 @@ impl Operator {
         self.random.pick(&topics)
     }
 
-    /// Leaves one broker running, which leads the last partition of `topic` without its last records. Returns the acknowledged values.
+    /// Leaves one broker running, which leads the last partition of `topic` without its last records. Returns
+    /// the acknowledged values.
     pub(super) async fn elect_stale_replica(&mut self, topic: &str) -> Vec<String> {
         let (index, partition) = self.cluster.view(topic).await.partitions.pop_last().unwrap();
         let stale = self.random.pick(&partition.replicas);

@@ -101,7 +101,8 @@ fn older_snapshot_is_noticed_after_an_earlier_restore() {
     });
 }
 
-/// The backup lacks a longer retention, the removal of an ACL, a partition and a move. One broker starts first, on a new disk.
+/// The backup lacks a longer retention, the removal of an ACL, a partition and a move. One broker starts
+/// first, on a new disk.
 async fn older_backup_after_the_loss_of_etcd(bug: Option<&'static str>) {
     let Some(mut operator) = Operator::start(1, bug).await else { return };
     let topic = operator.create_topic(1, 2, true).await;

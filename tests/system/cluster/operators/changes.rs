@@ -44,7 +44,8 @@ impl Operator {
         self.create(partitions, replicas, topic).await;
     }
 
-    /// A compacted topic and one with a long retention. Each would lose its records with the default settings, the second also with a wrong clock.
+    /// A compacted topic and one with a long retention. Each would lose its records with the default
+    /// settings, the second also with a wrong clock.
     pub(super) async fn create_fixed_topics(&self) {
         for (name, setting) in
             [(COMPACTED, "cleanup.policy=compact"), (AGING, &format!("retention.ms={LONG_MS}"))]
@@ -76,7 +77,8 @@ impl Operator {
     pub(super) async fn add_partition(&self, topic: &str) {
         let count = self.cluster.view(topic).await.partitions.len() + 1;
         self.run(&format!("topic alter {topic} -p {count}"));
-        // The bucket may have records of an earlier partition with this number, so it waits for the store (rule R6).
+        // The bucket may have records of an earlier partition with this number, so it waits for the store
+        // (rule R6).
         if self.records.topics()[topic].was_restored {
             self.store_returns();
         }
@@ -142,7 +144,8 @@ impl Operator {
         self.records.topics().get_mut(topic).unwrap().is_deleted = true;
     }
 
-    /// Brings a deleted topic back, if need be after the deletion of `other`. A backup may be taken while it is deleted.
+    /// Brings a deleted topic back, if need be after the deletion of `other`. A backup may be taken while it
+    /// is deleted.
     async fn undelete_any(&mut self, other: &str) {
         if self.records.names(true).is_empty() {
             self.delete(other);

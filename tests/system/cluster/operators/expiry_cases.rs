@@ -1,4 +1,5 @@
-//! Chosen histories in which retention leaves a gap between the bucket and the log, and restored metadata does not know that (rule R7).
+//! Chosen histories in which retention leaves a gap between the bucket and the log, and restored metadata
+//! does not know that (rule R7).
 
 use std::path::PathBuf;
 
@@ -31,7 +32,8 @@ fn until_health_names_a_gap(operator: &Operator) {
     });
 }
 
-/// Backs up the metadata, lets retention delete records during an outage of the remote store, and restores that backup. Returns the topic.
+/// Backs up the metadata, lets retention delete records during an outage of the remote store, and restores
+/// that backup. Returns the topic.
 async fn restore_to_before_an_expiry(operator: &mut Operator, way: fn(PathBuf) -> RestoreMethod) -> String {
     let topic = operator.create_topic(1, 1, false).await;
     operator.enable_tiering(&topic).await;

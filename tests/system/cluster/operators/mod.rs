@@ -1,6 +1,7 @@
-//! A seeded random operator works on real brokers and a real etcd under load, and restores backups and snapshots in each documented way. It
-//! says yes only to what the commands show, and repairs what health names. Some topics are tiered, and their store goes away. Between the restores, the
-//! power fails, clocks jump, and leaders are elected uncleanly.
+//! A seeded random operator works on real brokers and a real etcd under load, and restores backups and
+//! snapshots in each documented way. It says yes only to what the commands show, and repairs what health
+//! names. Some topics are tiered, and their store goes away. Between the restores, the power fails, clocks
+//! jump, and leaders are elected uncleanly.
 //!
 //! Read first: [`history`], then `records` (what must stay readable).
 
@@ -137,7 +138,8 @@ impl Operator {
     fn run(&self, line: &str) -> String {
         let CommandOutput { code, stdout, stderr } = harness::eventually_blocking("etcd responds", || {
             let output = self.attempt(line);
-            // On a busy machine etcd may stall for longer than a request waits. The operator then does what the error advises.
+            // On a busy machine etcd may stall for longer than a request waits. The operator then does what
+            // the error advises.
             if output.stderr.contains("nothing was changed, retry when it is back") {
                 Err(output.stderr)
             } else {

@@ -34,7 +34,8 @@ pub struct Topic {
     pub is_fixed: bool,
     /// A restore has printed that it turns tiering off.
     pub may_have_lost_tiering: bool,
-    /// etcd has lost changes, or a restore has turned tiering off. The metadata may then lack that uncopied records have expired.
+    /// etcd has lost changes, or a restore has turned tiering off. The metadata may then lack that uncopied
+    /// records have expired.
     pub may_have_unknown_expiry: bool,
     /// It has gone through an undelete or a restore.
     pub was_restored: bool,

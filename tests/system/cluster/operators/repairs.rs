@@ -13,8 +13,9 @@ fn names_in(list: &Value) -> BTreeSet<String> {
     list.as_array().unwrap().iter().map(|topic| topic["name"].as_str().unwrap().to_owned()).collect()
 }
 
-/// Whether a stray has records that a leader lacked. A log that was compacted beyond the leader's end is kept whole, as an ordinary stray.
-/// The ordinary strays of other topics do not count: they would excuse a loss that health has not reported.
+/// Whether a stray has records that a leader lacked. A log that was compacted beyond the leader's end is kept
+/// whole, as an ordinary stray. The ordinary strays of other topics do not count: they would excuse a loss
+/// that health has not reported.
 fn is_set_aside(stray: &Value, topics: &Value) -> bool {
     let topic = topics.as_array().unwrap().iter().find(|topic| topic["name"] == stray["topic"]);
     let is_copy = topic.is_some_and(|topic| topic["id"] != stray["topic_id"]);
@@ -22,12 +23,14 @@ fn is_set_aside(stray: &Value, topics: &Value) -> bool {
 }
 
 impl Operator {
-    /// Waits until all brokers follow the restored etcd. `refusals`: how many there were before a restore that they may refuse.
+    /// Waits until all brokers follow the restored etcd. `refusals`: how many there were before a restore
+    /// that they may refuse.
     pub(super) async fn until_restored(&mut self, mut refusals: Option<usize>) {
         let wait = Wait::until(&format!("{BROKEN} all brokers follow etcd"));
         loop {
             refusals.iter_mut().for_each(|before| self.decide_if_refused(before));
-            // For a moment, a broker also writes to an etcd that it is going to refuse. But it does not show the change.
+            // For a moment, a broker also writes to an etcd that it is going to refuse. But it does not show
+            // the change.
             let mut follow = Vec::new();
             for broker in self.cluster.bootstraps() {
                 let name = self.new_name("probe");
@@ -72,7 +75,8 @@ impl Operator {
         }
     }
 
-    /// A restore brings a deleted topic back, although the disk with its only replica may have been replaced since.
+    /// A restore brings a deleted topic back, although the disk with its only replica may have been replaced
+    /// since.
     fn given_up_topic_without_log(&self, health: &str) -> Option<String> {
         let (_, partitions) = health.split_once("has found no log for")?;
         let (partitions, _) = partitions.split_once(')')?;
@@ -82,8 +86,9 @@ impl Operator {
         if self.records.topics().contains_key(&topic) { None } else { Some(topic) }
     }
 
-    /// Restored metadata may not know that records have expired before they were copied. Only the operator can then tell that gap from
-    /// a lost manifest. The next check fails if the command gives up any other record.
+    /// Restored metadata may not know that records have expired before they were copied. Only the operator
+    /// can then tell that gap from a lost manifest. The next check fails if the command gives up any other
+    /// record.
     fn trim_of_expired_gap(&self, health: &str) -> Option<String> {
         let (_, repair) = health.split_once("they expired in an outage")?;
         let (_, command) = repair.split_once("`ketcd topic trim ")?;

@@ -250,7 +250,8 @@ impl Operator {
             return None;
         }
 
-        // A wrong clock can make an outdated copy look like the last one. The error then names the one to take.
+        // A wrong clock can make an outdated copy look like the last one. The error then names the one to
+        // take.
         let mut arguments = vec!["meta", "restore"];
         arguments.extend(copies.iter().map(String::as_str));
         let said = harness::program::run(&arguments).stderr;
@@ -265,7 +266,8 @@ impl Operator {
         brokers.flat_map(|broker| REFUSALS.map(|line| broker.lines_with(0, line))).sum()
     }
 
-    /// Takes one of the two ways that a refusal names, if there are more than `before`. No broker may ask again.
+    /// Takes one of the two ways that a refusal names, if there are more than `before`. No broker may ask
+    /// again.
     pub(super) fn decide_if_refused(&mut self, before: &mut usize) {
         if self.refusals() > *before {
             *before = usize::MAX;

@@ -24,12 +24,14 @@ impl Operator {
         self.records.write_to_all(topic).await;
     }
 
-    /// Enables tiering again where a command has shown its end. That must bring back the records in the bucket.
+    /// Enables tiering again where a command has shown its end. That must bring back the records in the
+    /// bucket.
     pub(super) async fn check_tiering(&self, topic: &str, described: &str) {
         if self.records.topics()[topic].is_tiered {
             let was_shown = self.records.topics()[topic].may_have_lost_tiering;
             assert!(described.contains(ENABLE) || was_shown, "{BROKEN} {topic} is no longer tiered");
-            // A restore may also have removed the small segments and the local retention, which loses nothing.
+            // A restore may also have removed the small segments and the local retention, which loses
+            // nothing.
             self.enable_tiering(topic).await;
         }
     }

@@ -1,9 +1,11 @@
 //! Random faults: a short run in the test suite, a long one by `make chaos`.
 //!
-//! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES}` set the amounts. The run ends when all amounts are
-//! reached, or after the given minutes. `KETCD_SEED` determines the order of the faults, but not their times. `BANK` is the number of
-//! records in committed transactions; with 0, there are no transactions. `DISKS` counts for each of three faults: a disk that fails, one
-//! that is frozen, and a folder that cannot be written. `STORE` counts outages of the remote store; with 0, no topic is tiered.
+//! `KETCD_CHAOS_{KILLS,PAUSES,PARTITIONS,OUTAGES,STORE,FLIPS,DISKS,NAMES,RECORDS,BANK,MINUTES}` set the
+//! amounts. The run ends when all amounts are reached, or after the given minutes. `KETCD_SEED` determines
+//! the order of the faults, but not their times. `BANK` is the number of records in committed transactions;
+//! with 0, there are no transactions. `DISKS` counts for each of three faults: a disk that fails, one that is
+//! frozen, and a folder that cannot be written. `STORE` counts outages of the remote store; with 0, no topic
+//! is tiered.
 
 use std::time::{Duration, Instant};
 
@@ -21,7 +23,8 @@ use super::{cluster, name_servers};
 use crate::cluster::bank::{self, Bank};
 use crate::cluster::share_consumers::{self, LeaderFaults, ShareConsumers};
 
-/// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that clients no longer read.
+/// Small segments, so that they are sealed soon, and a frequent scrub that finds damage in segments that
+/// clients no longer read.
 const SETTINGS: [&str; 3] =
     ["log.segment.bytes=1048576", "log.scrub.interval.ms=1000", share_consumers::SETTING];
 
@@ -33,7 +36,8 @@ const STORE_SETTINGS: [&str; 2] =
 const TRANSACTIONS: bank::Workload =
     bank::Workload { producers: 6, per_second: 1000, configs: &[("retention.ms", "-1")] };
 
-/// The settings of tiered topics. Segments are kept small by time: after a fault, a real client may send a batch of 1 MB.
+/// The settings of tiered topics. Segments are kept small by time: after a fault, a real client may send a
+/// batch of 1 MB.
 const TIERED: [(&str, &str); 4] = [
     ("remote.storage.enable", "true"),
     ("retention.ms", "-1"),
@@ -109,8 +113,9 @@ impl Drop for RepeatHint {
             eprintln!(
                 "to repeat: KETCD_SEED={seed} KETCD_CHAOS_KILLS={kills} KETCD_CHAOS_PAUSES={pauses} \
                  KETCD_CHAOS_PARTITIONS={partitions} KETCD_CHAOS_OUTAGES={outages} KETCD_CHAOS_FLIPS={flips} \
-                 KETCD_CHAOS_STORE={store} KETCD_CHAOS_DISKS={disks} KETCD_CHAOS_RECORDS={records} KETCD_CHAOS_BANK={bank} \
-                 KETCD_CHAOS_NAMES={names} KETCD_CHAOS_MINUTES={minutes} cargo test{release} --test system -- --nocapture chaos"
+                 KETCD_CHAOS_STORE={store} KETCD_CHAOS_DISKS={disks} KETCD_CHAOS_RECORDS={records} \
+                 KETCD_CHAOS_BANK={bank} KETCD_CHAOS_NAMES={names} KETCD_CHAOS_MINUTES={minutes} cargo \
+                 test{release} --test system -- --nocapture chaos"
             );
         }
     }
@@ -196,7 +201,8 @@ async fn run(mut options: Options, planned: FaultCounts) {
         let Some(fault) = next(&mut random, planned, count) else { break };
         happens(fault, &mut cluster, &load, bucket.as_ref(), &mut random, planned, &mut count).await;
         assert!(load.history.errors().is_empty(), "{:?}", load.history.errors());
-        // Every third fault happens before the cluster has recovered from the last one, except after damage to a disk.
+        // Every third fault happens before the cluster has recovered from the last one, except after damage
+        // to a disk.
         if random.below(3) > 0 {
             cluster.until_in_sync(TOPIC).await;
             if let Some(bank) = &bank {
@@ -234,7 +240,9 @@ async fn run(mut options: Options, planned: FaultCounts) {
     }
     let report = load.finish(&mut cluster).await;
     println!(
-        "{} kills, {} partitions, {} slow name servers, {} pauses, {} etcd outages, {} store outages, {} flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} acknowledged records checked, {} lost",
+        "{} kills, {} partitions, {} slow name servers, {} pauses, {} etcd outages, {} store outages, {} \
+         flipped bits, {} failed disks, {} frozen disks, {} failed folders, {} leader changes in {:?}: {} \
+         acknowledged records checked, {} lost",
         count.kills,
         count.partitions,
         count.slow_name_servers,
@@ -320,7 +328,8 @@ async fn happens(
             faults::flip_a_bit(cluster, load, victim, below, count).await;
         }
         Fault::StoreOutage => {
-            // In turns, so that a short run has a store that refuses and one that hangs, and a kill during an outage.
+            // In turns, so that a short run has a store that refuses and one that hangs, and a kill during an
+            // outage.
             let outage = Outage::ALL[count.store_outages as usize % Outage::ALL.len()];
             let victim = (u64::from(count.store_outages) % 2 == planned.seed % 2).then_some(victim);
             tiers::store_outage(cluster, load, bucket.expect("a store"), outage, victim, count).await;

@@ -1,4 +1,5 @@
-//! A broker runs but cannot do its work: a frozen file system, no inodes, a follower that stands still. Others take over, and health says why.
+//! A broker runs but cannot do its work: a frozen file system, no inodes, a follower that stands still.
+//! Others take over, and health says why.
 
 use std::time::Duration;
 
@@ -19,7 +20,8 @@ const KAFKA_STORAGE_ERROR: i16 = 56;
 /// A write to a frozen disk gets no answer.
 const WRITE_LIMIT: Duration = Duration::from_secs(2);
 
-/// A disk counts as frozen after the TTL of a session. No session may end meanwhile, or its broker would lose all its leaderships.
+/// A disk counts as frozen after the TTL of a session. No session may end meanwhile, or its broker would lose
+/// all its leaderships.
 async fn cluster_for_frozen_disks(settings: Vec<String>) -> Option<Cluster> {
     cluster(Options { session_ttl: DEFAULT_SESSION_TTL, settings, ..Options::default() }).await
 }

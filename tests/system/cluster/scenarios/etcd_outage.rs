@@ -1,4 +1,5 @@
-//! etcd loses its leader, is unavailable, or refuses the brokers. Brokers keep serving; only metadata changes wait.
+//! etcd loses its leader, is unavailable, or refuses the brokers. Brokers keep serving; only metadata changes
+//! wait.
 
 use std::time::Duration;
 

@@ -42,7 +42,8 @@ fn killing_all_brokers_at_once_loses_no_record() {
                 view.is_led() && view.partitions.iter().all(|(p, now)| now.epoch > before.partitions[p].epoch)
             };
             cluster.until(TOPIC, "every partition has a leader in a later epoch", later).await;
-            // A broker that is killed before it has stored its lease would have to wait for the end of that lease.
+            // A broker that is killed before it has stored its lease would have to wait for the end of that
+            // lease.
             cluster.until_in_sync(TOPIC).await;
         }
         load.progress(&load.window("after all were killed")).await;

@@ -14,7 +14,8 @@ fn name_servers(cluster: &Cluster) -> &NameServers {
     network.and_then(|network| network.name_servers.as_ref()).expect("a network with names")
 }
 
-/// Kills and restarts a broker while look-ups are slow. The others remember addresses; the restarted one has to wait for them.
+/// Kills and restarts a broker while look-ups are slow. The others remember addresses; the restarted one has
+/// to wait for them.
 pub async fn kill_while_slow(cluster: &mut Cluster, load: &Load, id: i32, count: &mut InjectedFaults) {
     let unanswered = name_servers(cluster).unanswered();
     name_servers(cluster).set_first_dead(true);

@@ -1,4 +1,5 @@
-//! Dropped packets between servers: a broker is cut off from etcd, from its followers, in one direction, or from everything.
+//! Dropped packets between servers: a broker is cut off from etcd, from its followers, in one direction, or
+//! from everything.
 
 use std::net::UdpSocket;
 
@@ -67,7 +68,8 @@ async fn cuts(options: Options, cuts: &[Cut]) {
     load.finish(&mut cluster).await;
 }
 
-/// Tests the network itself, on which the other tests rely: packets are dropped silently and in one direction, and a cut can be healed.
+/// Tests the network itself, on which the other tests rely: packets are dropped silently and in one
+/// direction, and a cut can be healed.
 #[test]
 fn network_drops_packets_silently_in_one_direction() {
     scenario::run_in_network(|mut network| async move {

@@ -31,7 +31,8 @@ async fn producer_with_refused_batch(cluster: &mut Cluster) -> Producer {
     producer
 }
 
-/// After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would duplicate the unacknowledged batches of its other partitions.
+/// After OUT_OF_ORDER_SEQUENCE_NUMBER, librdkafka would duplicate the unacknowledged batches of its other
+/// partitions.
 #[test]
 fn batches_in_flight_behind_a_retriable_error_get_a_retriable_error() {
     scenario::run(async {

@@ -18,7 +18,8 @@ fn rolling_restart_causes_no_client_errors() {
             cluster.until_in_sync(TOPIC).await;
         }
         assert!(count.leader_changes >= count.stops - 1, "INVALID: {count:?}");
-        // The checker reports lost and duplicate records, and errors that clients with default retries return.
+        // The checker reports lost and duplicate records, and errors that clients with default retries
+        // return.
         load.finish(&mut cluster).await;
     });
 }

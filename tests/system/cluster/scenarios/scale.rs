@@ -24,8 +24,8 @@ fn adding_and_removing_brokers_loses_no_record() {
         let Some(mut cluster) = cluster(Options { brokers: 1, settings, ..Options::default() }).await else {
             return;
         };
-        // The load is slow, because the test waits twice: new brokers get replicas, and internal topics get more of them, once no
-        // broker joined or left for 30 s.
+        // The load is slow, because the test waits twice: new brokers get replicas, and internal topics get
+        // more of them, once no broker joined or left for 30 s.
         let slow = Workload { rest: Duration::from_secs(1), clients: 1, ..Workload::default() };
         let load = Load::start(&cluster, Workload { replicas: 1, partitions: PARTITIONS, ..slow }).await;
         make_offsets_topic(&cluster).await;

@@ -16,7 +16,8 @@ use ketcd::types::ids::encode_uuid;
 use super::cluster;
 use crate::cluster::share_consumers::{self, LeaderFaults, ShareConsumers};
 
-/// Creates the topic `jobs` with the same replicas for each partition, and lets the group `workers` begin with its oldest records.
+/// Creates the topic `jobs` with the same replicas for each partition, and lets the group `workers` begin
+/// with its oldest records.
 async fn create_jobs(cluster: &Cluster, partitions: i32, replicas: &[i32]) {
     let replicas: Vec<_> = replicas.iter().copied().map(BrokerId).collect();
     let each = |index| {
@@ -71,7 +72,8 @@ fn seek(cluster: &Cluster, to: &str) {
         .ok();
 }
 
-/// The group has passed 11 records, of which an unclean election keeps one. Then the new leader gets `records`, while no member fetches.
+/// The group has passed 11 records, of which an unclean election keeps one. Then the new leader gets
+/// `records`, while no member fetches.
 fn records_after_an_unclean_election_are_delivered(records: usize, passes_by_seek: bool) {
     scenario::run(async {
         let settings = vec![share_consumers::SETTING.to_owned()];

@@ -1,5 +1,5 @@
-//! Records that only some replicas have: a machine loses power and its page cache, or a leader dies with records that no follower
-//! fetched. No acknowledged record is lost, and diverging records are truncated.
+//! Records that only some replicas have: a machine loses power and its page cache, or a leader dies with
+//! records that no follower fetched. No acknowledged record is lost, and diverging records are truncated.
 
 use std::time::Duration;
 
@@ -98,8 +98,8 @@ pub async fn power_failure_of_a_leader(bug: Option<&'static str>) {
     load.finish(&mut cluster).await;
 }
 
-/// The ISR shrinks below the minimum, so the last broker that left it stays in the ELR. Then the only ISR member loses records
-/// (N12; rule U2).
+/// The ISR shrinks below the minimum, so the last broker that left it stays in the ELR. Then the only ISR
+/// member loses records (N12; rule U2).
 pub async fn power_failure_of_the_last(bug: Option<&'static str>) {
     let Some((mut cluster, mut load)) = quiet(bug, 0).await else { return };
     let shrunk_to = |size: usize| {
@@ -125,7 +125,8 @@ pub async fn power_failure_of_the_last(bug: Option<&'static str>) {
     load.finish(&mut cluster).await;
 }
 
-/// Followers pause; the leader appends records that they lack, and dies; the followers continue without it (N3, N4; rules L10, F2).
+/// Followers pause; the leader appends records that they lack, and dies; the followers continue without it
+/// (N3, N4; rules L10, F2).
 pub async fn divergence(bug: Option<&'static str>) {
     // Producers that send once go on with new batches when they get no answer.
     let Some((mut cluster, load)) = quiet(bug, 6).await else { return };
@@ -162,7 +163,8 @@ fn batches_of(cluster: &Cluster, id: i32, partition: i32) -> Vec<(i64, Bytes)> {
     replicas::batches(&cluster.data_of(id).join(format!("{TOPIC}-{partition}")))
 }
 
-/// Three brokers, with raw clients that have got a hundred batches acknowledged. `once` is that of [`Workload`].
+/// Three brokers, with raw clients that have got a hundred batches acknowledged. `once` is that of
+/// [`Workload`].
 async fn quiet(bug: Option<&'static str>, once: i32) -> Option<(Cluster, Load)> {
     let options = Options { bug, ..Options::default() };
     let cluster = cluster(options).await?;
@@ -170,7 +172,8 @@ async fn quiet(bug: Option<&'static str>, once: i32) -> Option<(Cluster, Load)> 
     Some((cluster, load))
 }
 
-/// Changes a killed broker's files to those after a power failure: the first half of each log, and the boot ID of another boot.
+/// Changes a killed broker's files to those after a power failure: the first half of each log, and the boot
+/// ID of another boot.
 fn lose_page_cache(cluster: &Cluster, id: i32) {
     let data = cluster.data_of(id);
     let mut cut = 0;

@@ -15,8 +15,8 @@ const FOLLOWER_FETCHED_BYTES: &str = "ketcd_broker_follower_fetched_bytes_total"
 /// More bytes than one or two fetches return.
 const FETCHED_BYTES_MIN: f64 = 20_000.0;
 
-/// The zone of a family's consumer, and the only broker in it. No two families share a zone, because a broker counts all its
-/// readers together.
+/// The zone of a family's consumer, and the only broker in it. No two families share a zone, because a broker
+/// counts all its readers together.
 const fn zone_of(family: Family) -> Option<(i32, &'static str)> {
     match family {
         Family::Librdkafka => Some((2, "zone-2")),

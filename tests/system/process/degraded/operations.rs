@@ -1,7 +1,7 @@
 //! One table of administrative operations, which runs under each of three faults.
 //!
-//! An operation must succeed and show its effect. If the fault stands in its way, it may fail with advice instead. The test then follows
-//! that advice, after which the effect must show too.
+//! An operation must succeed and show its effect. If the fault stands in its way, it may fail with advice
+//! instead. The test then follows that advice, after which the effect must show too.
 
 use std::io::Write as _;
 use std::path::Path;
@@ -13,7 +13,8 @@ use harness::{Cluster, client, directory, eventually};
 
 use crate::process::or_skip;
 
-/// In the commands, `$ETCD` stands for the options that name all members of etcd, and `$FOLDER` for a folder of the test.
+/// In the commands, `$ETCD` stands for the options that name all members of etcd, and `$FOLDER` for a folder
+/// of the test.
 struct Operation {
     command: &'static str,
     /// A command that shows the effect, and a text that it prints.
@@ -80,7 +81,8 @@ const fn prints(command: &'static str, shows: &'static str) -> Operation {
     works(command, command, shows)
 }
 
-/// Later operations build on earlier ones. The topics `orders`, `shrunk` and `doomed` have three records, and `single` has one replica.
+/// Later operations build on earlier ones. The topics `orders`, `shrunk` and `doomed` have three records, and
+/// `single` has one replica.
 const OPERATIONS: &[Operation] = &[
     works("topic create fresh -p 3 -r 3", "topic describe fresh", "3 partitions  replication factor 3"),
     works("topic produce fresh", "topic consume fresh --from start -e", "record"),

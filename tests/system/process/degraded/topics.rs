@@ -9,7 +9,8 @@ use ketcd::protocol::error::ErrorCode;
 
 use crate::process::or_skip;
 
-/// A cluster with three replicas and `min.insync.replicas=2` by default, in which `stopped` brokers have been stopped.
+/// A cluster with three replicas and `min.insync.replicas=2` by default, in which `stopped` brokers have been
+/// stopped.
 async fn cluster_without(stopped: &[i32]) -> Option<Cluster> {
     let settings = vec!["auto.leader.rebalance.enable=false".to_owned()];
     let mut cluster = or_skip(Cluster::start(Options { settings, ..Options::default() }).await)?;

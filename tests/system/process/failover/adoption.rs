@@ -67,7 +67,8 @@ async fn until_strays(brokers: &Brokers, count: usize) -> Value {
     .await
 }
 
-/// Broker 3 leads "t" and dies with an incomplete copy. Returns the address of the new leader, and all acknowledged records.
+/// Broker 3 leads "t" and dies with an incomplete copy. Returns the address of the new leader, and all
+/// acknowledged records.
 async fn write_on_without_broker_3(brokers: &mut Brokers) -> (String, Vec<client::NumberedRecord>) {
     Producer::new(&brokers.bootstrap(3), "t", 0, 100).await.send(30).await;
     brokers.kill(3);

@@ -44,9 +44,11 @@ impl DerefMut for Brokers {
 }
 
 impl Brokers {
-    /// Starts brokers 1, 2 and 3 with additional settings, and waits until they watch each other. `None`: the test is skipped.
+    /// Starts brokers 1, 2 and 3 with additional settings, and waits until they watch each other. `None`: the
+    /// test is skipped.
     ///
-    /// Lease and replica lag time are longer than any wait, so no test passes or fails because one of them ends.
+    /// Lease and replica lag time are longer than any wait, so no test passes or fails because one of them
+    /// ends.
     pub async fn start(settings: &[&str]) -> Option<Self> {
         let common =
             ["default.replication.factor=1", "min.insync.replicas=1", "auto.leader.rebalance.enable=false"];
@@ -159,7 +161,8 @@ impl Brokers {
         .await
     }
 
-    /// Creates a topic with these replicas through broker `by`, and waits until every live broker has it in its metadata.
+    /// Creates a topic with these replicas through broker `by`, and waits until every live broker has it in
+    /// its metadata.
     pub async fn create_topic(&self, by: i32, name: &str, replicas: &[&[i32]], configs: &[(&str, &str)]) {
         let assignment = (0..).zip(replicas).map(|(index, ids)| {
             CreatableReplicaAssignment::default()

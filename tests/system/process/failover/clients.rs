@@ -1,4 +1,5 @@
-//! Failover as seen by clients: they retry as real clients do, lose no record, and are redirected to the new leader.
+//! Failover as seen by clients: they retry as real clients do, lose no record, and are redirected to the new
+//! leader.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -109,7 +110,8 @@ async fn produce(
         let error = match producer.try_send(1).await {
             Ok(ErrorCode::None) => {
                 if *acked.borrow() == 0 {
-                    // The topic is new, and a broker may not have it in its metadata yet. Such errors are not part of this test.
+                    // The topic is new, and a broker may not have it in its metadata yet. Such errors are not
+                    // part of this test.
                     stats.errors.clear();
                 } else {
                     stats.longest_gap = stats.longest_gap.max(last_ack.elapsed());
@@ -166,7 +168,8 @@ async fn graceful_stop_redirects_clients_without_loss() {
     let observed: Vec<_> = stats.iter().map(|stats| (&stats.errors, stats.longest_gap)).collect();
     eprintln!("a graceful stop: {observed:?}");
     for stats in &stats {
-        // Each client gets one redirection, from the broker that stops. No connection is cut and no request repeated.
+        // Each client gets one redirection, from the broker that stops. No connection is cut and no request
+        // repeated.
         let redirected = stats.errors.get("NotLeaderOrFollower").copied().unwrap_or_default();
         assert!(redirected >= 1 && redirected == stats.errors.values().sum::<u32>(), "{observed:?}");
     }

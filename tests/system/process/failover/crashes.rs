@@ -1,4 +1,5 @@
-//! A broker dies or freezes: other brokers take over, at once if its death is evident, otherwise after its lease.
+//! A broker dies or freezes: other brokers take over, at once if its death is evident, otherwise after its
+//! lease.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -88,7 +89,8 @@ async fn partitions_recover_after_all_three_brokers_die() {
     for id in 1..=3 {
         brokers.at(id).spawn();
     }
-    // The first broker that returns leads the partitions with three replicas, because all replicas are in sync.
+    // The first broker that returns leads the partitions with three replicas, because all replicas are in
+    // sync.
     let led = |records: &BTreeMap<i32, Record>| {
         records.len() == 3 && records.values().all(|record| record.leader.is_some() && record.isr.len() == 3)
     };
@@ -98,7 +100,8 @@ async fn partitions_recover_after_all_three_brokers_die() {
     brokers.assert_no_errors_logged();
 }
 
-/// Rule U1 step by step: an in-sync replica is elected first, then an eligible one. No other replica is elected while those may come back.
+/// Rule U1 step by step: an in-sync replica is elected first, then an eligible one. No other replica is
+/// elected while those may come back.
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn eligible_replica_is_elected_if_no_in_sync_replica_is_left() {
     let Some(mut brokers) = Brokers::start(&[]).await else { return };
@@ -108,7 +111,8 @@ async fn eligible_replica_is_elected_if_no_in_sync_replica_is_left() {
     brokers.kill(2);
     brokers.records_until("2 is eligible", |r| r.get(&0).is_some_and(|r| r.isr == [1] && r.elr == [2])).await;
     brokers.kill(1);
-    // Broker 3 returns first. It lacks records that 1 and 2 may have acknowledged without it, so it must not lead.
+    // Broker 3 returns first. It lacks records that 1 and 2 may have acknowledged without it, so it must not
+    // lead.
     brokers.at(3).start();
     brokers.end_session(1).await;
     assert_eq!(brokers.live().await, [3]);

@@ -1,4 +1,5 @@
-//! A broker starts with a damaged or missing log: other replicas have the records, or committed offsets show how many there were.
+//! A broker starts with a damaged or missing log: other replicas have the records, or committed offsets show
+//! how many there were.
 
 use std::collections::BTreeMap;
 use std::fs::{self, OpenOptions};

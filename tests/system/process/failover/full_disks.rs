@@ -1,4 +1,5 @@
-//! DeleteRecords while disks are full. The interval of the retention check and the delay of deleted files are longer than any wait.
+//! DeleteRecords while disks are full. The interval of the retention check and the delay of deleted files are
+//! longer than any wait.
 
 use std::io::Write as _;
 
@@ -14,7 +15,8 @@ use super::brokers::Brokers;
 use super::replacement::{run, until_health};
 use crate::process::or_skip;
 
-/// The number of records before a disk fills up: 40 MB, which is more than a full disk must free to take records again.
+/// The number of records before a disk fills up: 40 MB, which is more than a full disk must free to take
+/// records again.
 const RECORDS: i32 = 800;
 const RECORD_BYTES: usize = 50_000;
 const EARLIEST: i64 = -2;
@@ -76,8 +78,9 @@ impl SmallCluster {
         self.fill(1).await;
     }
 
-    /// A follower empties its only segment after it has written its checkpoints. It has room for those if its own records have filled the
-    /// disk, because it keeps a reserve. Whether [`Self::fill`] leaves it a block depends on timing.
+    /// A follower empties its only segment after it has written its checkpoints. It has room for those if its
+    /// own records have filled the disk, because it keeps a reserve. Whether [`Self::fill`] leaves it a block
+    /// depends on timing.
     fn leave_room_for_checkpoints(&self) {
         for disk in &self.disks {
             let filler = std::fs::File::options().write(true).open(disk.path().join("filler")).unwrap();
@@ -93,7 +96,8 @@ impl SmallCluster {
         client::elected(&self.brokers.answering(), "t", 0).await
     }
 
-    /// Waits until all disks have room and all replicas are in sync, and checks that the partition has its records from `start` to `end`, and takes more.
+    /// Waits until all disks have room and all replicas are in sync, and checks that the partition has its
+    /// records from `start` to `end`, and takes more.
     async fn assert_recovers(&self, start: i32, end: i32) {
         until_health(&self.brokers, "the cluster is healthy", |health| health.contains("  healthy")).await;
         self.until_isr_has(3).await;
@@ -185,7 +189,8 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
         let command = format!("topic trim t --before {before} --yes --timeout 100s -o json");
         run(&cluster.brokers, 1, &command).json()[0]["start_offset"].as_i64().unwrap()
     };
-    // The full followers go online when their leader dies. They may have room for some of the records, which are then committed.
+    // The full followers go online when their leader dies. They may have room for some of the records, which
+    // are then committed.
     let ends = i64::from(RECORDS)..i64::from(RECORDS + UNCOMMITTED);
     assert_eq!(trim("1d"), 0);
     assert!(ends.contains(&(trim("-5") + 5)));

@@ -1,4 +1,5 @@
-//! What the controller does when a broker is away for longer than `replica.replacement.delay.ms`, and when it comes back.
+//! What the controller does when a broker is away for longer than `replica.replacement.delay.ms`, and when it
+//! comes back.
 
 use harness::client::{self, Producer, View};
 use harness::program::CommandOutput;
@@ -45,7 +46,8 @@ async fn add_in_zone(brokers: &mut Brokers, id: i32, zone: i32) {
     brokers.restart(id).await;
 }
 
-/// The zones 1 and 2 run, the first with the brokers 1 and 4. Broker 4 has got the replicas of broker 3, the only one in zone 3.
+/// The zones 1 and 2 run, the first with the brokers 1 and 4. Broker 4 has got the replicas of broker 3, the
+/// only one in zone 3.
 async fn without_third_zone() -> Option<Brokers> {
     let mut brokers = Brokers::start(&["broker.rack=zone-{id}"]).await?;
     add_in_zone(&mut brokers, 4, 1).await;

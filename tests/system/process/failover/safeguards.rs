@@ -1,4 +1,5 @@
-//! The brokers guard themselves: they stop when the others can go on, and replace the replicas of one that is gone.
+//! The brokers guard themselves: they stop when the others can go on, and replace the replicas of one that is
+//! gone.
 
 use harness::client::{self, Producer};
 use harness::eventually;
@@ -41,7 +42,11 @@ async fn with_two_in_sync(wait: &str) -> Option<Brokers> {
 async fn needed_broker_serves_after_sigterm_until_another_replica_is_in_sync() {
     let Some(mut brokers) = with_two_in_sync(LONG_WAIT).await else { return };
     brokers.signal(2, Signal::TERM);
-    brokers.node(2).wait_for_line(0, "t-0) would have fewer than min.insync.replicas in sync without it. That partition waits for broker 3");
+    brokers.node(2).wait_for_line(
+        0,
+        "t-0) would have fewer than min.insync.replicas in sync without it. That partition waits for broker \
+         3",
+    );
     assert_eq!(Producer::new(&brokers.bootstrap(1), "t", 0, 100).await.send_once(1).await, ErrorCode::None);
     until_it_shows(
         &brokers,

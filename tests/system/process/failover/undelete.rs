@@ -32,7 +32,8 @@ async fn until_broker_3_is_gone(brokers: &Brokers) {
     client::until_all(&brokers.answering(), "none", what, |view| !view.brokers.contains_key(&3)).await;
 }
 
-/// Checks that broker 3, which has returned, serves these records of partition 0, and that no log is left over.
+/// Checks that broker 3, which has returned, serves these records of partition 0, and that no log is left
+/// over.
 async fn assert_broker_3_leads_with(brokers: &Brokers, topic: &str, records: usize) {
     brokers.until_in_sync(topic).await;
     run(brokers, 1, &format!("topic reassign {topic} 0=3,1,2 --wait")).ok();

@@ -15,7 +15,8 @@ struct RolledBack {
 }
 
 impl RolledBack {
-    /// The stopped broker has lost the offsets from 7 on, the topic `later`, and that `t` keeps more than eight records.
+    /// The stopped broker has lost the offsets from 7 on, the topic `later`, and that `t` keeps more than
+    /// eight records.
     async fn new() -> Self {
         let root = directory();
         let [data, snapshot, bucket] = ["data", "snapshot", "bucket"].map(|name| root.path().join(name));

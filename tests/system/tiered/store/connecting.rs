@@ -71,7 +71,8 @@ fn assert_fails(result: Result<String, String>, cause: &str) {
 fn usual_spellings_of_credentials_are_read() {
     with_bucket(|bucket| {
         for text in [
-            "\u{feff}[only]\r\n; keys\r\naws_access_key_id = <id> # ours\r\naws_secret_access_key: <secret>\r\n",
+            "\u{feff}[only]\r\n; keys\r\naws_access_key_id = <id> # ours\r\n\
+             aws_secret_access_key: <secret>\r\n",
             "export AWS_ACCESS_KEY_ID=\"<id>\"\nexport AWS_SECRET_ACCESS_KEY='<secret>'\n",
             &format!("[default]\n{KEYS}\n\n[profile other]\naws_secret_access_key=other"),
         ] {

@@ -1,4 +1,5 @@
-//! Objects that vanish. The local copy stays until the bucket has it again (rule R2), and an operator gives up only what is lost.
+//! Objects that vanish. The local copy stays until the bucket has it again (rule R2), and an operator gives
+//! up only what is lost.
 
 use harness::client::begin_transaction;
 use harness::eventually_blocking;

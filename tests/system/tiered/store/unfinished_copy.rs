@@ -1,4 +1,5 @@
-//! A partition's folder comes back one object at a time, so a leader may find an early manifest and nothing else (rule R7).
+//! A partition's folder comes back one object at a time, so a leader may find an early manifest and nothing
+//! else (rule R7).
 
 use bytes::Bytes;
 

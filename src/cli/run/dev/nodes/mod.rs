@@ -1,5 +1,5 @@
-//! `ketcd dev --nodes N`: a cluster on this machine. This process hosts the metadata store and starts each node as a separate process,
-//! which can be killed. Nodes that end are not restarted.
+//! `ketcd dev --nodes N`: a cluster on this machine. This process hosts the metadata store and starts each
+//! node as a separate process, which can be killed. Nodes that end are not restarted.
 //!
 //! Read first: [`plan`] (what is started), then [`run`].
 
@@ -180,7 +180,8 @@ async fn start_all<'a>(plan: &'a Plan, args: &DevArgs, nodes: &mut Vec<NodeProce
     }
 }
 
-/// Whether every node shows all nodes. One node is not enough: it shows the others when they have registered, which is before they listen.
+/// Whether every node shows all nodes. One node is not enough: it shows the others when they have registered,
+/// which is before they listen.
 async fn is_formed(plan: &Plan) -> bool {
     let all = plan.nodes.iter().map(|node| i32::from(node.port)).collect();
     for node in &plan.nodes {
@@ -191,7 +192,8 @@ async fn is_formed(plan: &Plan) -> bool {
     true
 }
 
-/// The ports of the brokers that a client of this node finds. If its port is taken, the client may reach another cluster.
+/// The ports of the brokers that a client of this node finds. If its port is taken, the client may reach
+/// another cluster.
 async fn ports_known_to(node: &NodePlan) -> BTreeSet<i32> {
     let options = ConnectArgs {
         bootstrap: Bootstrap { list: format!("127.0.0.1:{}", node.port), source: Source::CommandLine },
@@ -255,7 +257,8 @@ async fn watch(nodes: &mut Vec<NodeProcess<'_>>) -> Outcome {
     }
 }
 
-/// Stops all nodes at the same time; a second signal does not kill them earlier. Ephemeral data needs no clean stop.
+/// Stops all nodes at the same time; a second signal does not kill them earlier. Ephemeral data needs no
+/// clean stop.
 async fn stop_all(nodes: &mut [NodeProcess<'_>], is_ephemeral: bool) {
     let clock = Clock::system();
     let until = clock.elapsed() + STOP_TIMEOUT;
@@ -298,7 +301,8 @@ fn screen(
     for node in nodes {
         let NodePlan { id, port, admin_port, .. } = node.plan;
         text.push_str(&format!(
-            "  node {id}     127.0.0.1:{port:<15} admin  http://127.0.0.1:{admin_port}   pid {}   log node-{id}.log\n",
+            "  node {id}     127.0.0.1:{port:<15} admin  http://127.0.0.1:{admin_port}   pid {}   log \
+             node-{id}.log\n",
             node.child.pid()
         ));
     }

@@ -127,12 +127,12 @@ impl Plan {
     }
 }
 
-/// The contents of a node's file: the defaults of `ketcd dev`, a replication factor that fits the number of nodes, the node's own keys,
-/// and the user's keys last.
+/// The contents of a node's file: the defaults of `ketcd dev`, a replication factor that fits the number of
+/// nodes, the node's own keys, and the user's keys last.
 fn properties(own: &[(&str, String)], count: usize, set: &[(String, String)]) -> String {
     let replicas = count.min(REPLICAS);
-    // Of three replicas, two must have a record before acks=all is acknowledged. Of two, one is enough: otherwise no write would succeed
-    // while the other node is down.
+    // Of three replicas, two must have a record before acks=all is acknowledged. Of two, one is enough:
+    // otherwise no write would succeed while the other node is down.
     let in_sync = if replicas == REPLICAS { 2 } else { 1 };
     let replication = [
         ("default.replication.factor", replicas),

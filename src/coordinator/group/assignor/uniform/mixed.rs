@@ -10,11 +10,13 @@ use super::super::subscriptions::Subscriptions;
 use super::super::{Assignment, GroupSpec};
 use super::Kept;
 
-/// Maximum number of rounds of balancing. Each round balances every topic; only long chains of overlapping subscriptions need many.
+/// Maximum number of rounds of balancing. Each round balances every topic; only long chains of overlapping
+/// subscriptions need many.
 const ROUNDS_MAX: usize = 64;
 
-/// Gives free partitions to their least loaded subscribers, starting with topics that have few subscribers. Then moves
-/// partitions of a topic from its most to its least loaded subscriber while that reduces the difference.
+/// Gives free partitions to their least loaded subscribers, starting with topics that have few subscribers.
+/// Then moves partitions of a topic from its most to its least loaded subscriber while that reduces the
+/// difference.
 pub(super) fn assign(spec: &GroupSpec<'_>, subscriptions: &Subscriptions) -> Assignment {
     let layout = Layout::new(spec, |topic| subscriptions.reads(topic));
     let mut state = State::new(spec, &layout);
@@ -106,8 +108,8 @@ impl State {
         }
     }
 
-    /// Moves partitions of a topic from its most to its least loaded subscriber until their counts differ by less than
-    /// two. Returns the number of moves.
+    /// Moves partitions of a topic from its most to its least loaded subscriber until their counts differ by
+    /// less than two. Returns the number of moves.
     fn level(&mut self, topic: Range<PartitionPos>, subscribers: &[MemberIndex]) -> usize {
         let least = subscribers.iter().map(|m| self.load(*m)).min().unwrap_or_default();
         let most = topic.clone().filter_map(|place| self.owner(place)).map(|m| self.load(m)).max();

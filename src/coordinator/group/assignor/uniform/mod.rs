@@ -1,8 +1,8 @@
 //! The `uniform` assignor: balances the partition counts of the members and is sticky.
 //!
-//! Same guarantees as `org.apache.kafka.coordinator.group.assignor.UniformAssignor`, with another algorithm. If all
-//! members subscribe to the same topics, their counts differ by at most one and the number of moves is minimal.
-//! Otherwise no single move could give a partition to a member that has at least two fewer.
+//! Same guarantees as `org.apache.kafka.coordinator.group.assignor.UniformAssignor`, with another algorithm.
+//! If all members subscribe to the same topics, their counts differ by at most one and the number of moves is
+//! minimal. Otherwise no single move could give a partition to a member that has at least two fewer.
 
 use super::layout::{Layout, MemberIndex, PartitionPos};
 use super::racks::Racks;
@@ -17,8 +17,8 @@ pub const NAME: &str = "uniform";
 /// Assigns the group.
 ///
 /// # Cost
-/// O((partitions + members) log topics) if all members subscribe to the same topics. Otherwise each round costs
-/// O(partitions log members + topics x subscribers); more than two rounds are rare.
+/// O((partitions + members) log topics) if all members subscribe to the same topics. Otherwise each round
+/// costs O(partitions log members + topics x subscribers); more than two rounds are rare.
 pub fn assign(spec: &GroupSpec<'_>) -> Assignment {
     let subscriptions = Subscriptions::new(spec.members.values());
     if subscriptions.is_homogeneous() {
@@ -89,8 +89,8 @@ impl Taken {
     }
 }
 
-/// Number of partitions per member. The remainder goes first to members that would otherwise give a partition up, then
-/// to the first members.
+/// Number of partitions per member. The remainder goes first to members that would otherwise give a partition
+/// up, then to the first members.
 fn quotas(owned: &[Vec<PartitionPos>], partitions: usize) -> Vec<usize> {
     let members = owned.len().max(1);
     let least = partitions / members;
@@ -107,8 +107,8 @@ fn quotas(owned: &[Vec<PartitionPos>], partitions: usize) -> Vec<usize> {
     quotas
 }
 
-/// Removes the partitions beyond `quota` from `owned`: first those in other racks, then evenly spread over the layout,
-/// so that the member keeps some of each topic.
+/// Removes the partitions beyond `quota` from `owned`: first those in other racks, then evenly spread over
+/// the layout, so that the member keeps some of each topic.
 fn take_excess(
     owned: &mut Vec<PartitionPos>,
     quota: usize,

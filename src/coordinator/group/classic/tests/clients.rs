@@ -73,8 +73,8 @@ impl Client {
         self.doing = Doing::Outside;
     }
 
-    /// Its next request; `None` while it waits or is stopped. `fresh` is the member id that the coordinator may
-    /// assign.
+    /// Its next request; `None` while it waits or is stopped. `fresh` is the member id that the coordinator
+    /// may assign.
     pub(super) fn next(&mut self, ticket: Ticket, fresh: Name) -> Option<Command> {
         match std::mem::replace(&mut self.doing, Doing::Stopped) {
             Doing::Outside => {
@@ -116,8 +116,8 @@ impl Client {
             member: self.member.clone(),
             instance: self.instance(),
             protocol_type: "consumer".into(),
-            // All members have one protocol in common and prefer it. After a change of coordinators only the chosen
-            // protocol is known.
+            // All members have one protocol in common and prefer it. After a change of coordinators only the
+            // chosen protocol is known.
             protocols: [2, self.number % 2]
                 .map(|name| Protocol { name: format!("p{name}").into(), metadata: metadata.clone() })
                 .to_vec(),
@@ -135,7 +135,8 @@ impl Client {
         Command::Leave(LeaveGroup { group: "g".into(), members: vec![leaver], ..LeaveGroup::default() })
     }
 
-    /// Handles the answer to its last request. Answers to requests from before a restart must not be passed in.
+    /// Handles the answer to its last request. Answers to requests from before a restart must not be passed
+    /// in.
     pub(super) fn answered(&mut self, response: &Response) {
         let error = match response {
             Response::Join(joined) if joined.error == ErrorCode::None => {
@@ -170,7 +171,8 @@ impl Client {
     }
 }
 
-/// The assignments that a leader sends: all partitions. Followers send none, nor does a leader with `skip_assignment`.
+/// The assignments that a leader sends: all partitions. Followers send none, nor does a leader with
+/// `skip_assignment`.
 fn assignments(joined: &JoinGroupResponse) -> Vec<(Name, Bytes)> {
     if joined.leader != joined.member || joined.skip_assignment {
         return Vec::new();

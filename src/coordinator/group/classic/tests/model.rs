@@ -1,5 +1,5 @@
-//! The invariants of the protocol hold for random sequences of events, and clients that follow it end up in a stable
-//! group.
+//! The invariants of the protocol hold for random sequences of events, and clients that follow it end up in a
+//! stable group.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -37,7 +37,8 @@ enum Op {
     Passes(i64),
     /// Another broker becomes coordinator.
     Reloads,
-    /// A request that violates the protocol, with the member id of a client and a generation that is off by this much.
+    /// A request that violates the protocol, with the member id of a client and a generation that is off by
+    /// this much.
     Disturbs(Disturbance, usize, i32),
 }
 
@@ -311,7 +312,8 @@ impl Model {
         self.generation = group.generation;
     }
 
-    /// From now on all clients follow the protocol. Panics if the remaining ones do not end up in a stable group.
+    /// From now on all clients follow the protocol. Panics if the remaining ones do not end up in a stable
+    /// group.
     fn settles(&mut self) {
         for round in 0.. {
             for client in 0..CLIENTS {

@@ -259,8 +259,8 @@ impl Client {
                 }
             }
             ErrorCode::FencedMemberEpoch | ErrorCode::UnknownMemberId => self.lose_all(),
-            // As in the Java client: the consumer stops permanently. It also does so on GROUP_ID_NOT_FOUND, but that is never
-            // the answer to a member that is not leaving.
+            // As in the Java client: the consumer stops permanently. It also does so on GROUP_ID_NOT_FOUND,
+            // but that is never the answer to a member that is not leaving.
             ErrorCode::UnreleasedInstanceId => self.is_alive = false,
             error => panic!("{} received {error:?} {:?}", self.name, response.message),
         }
@@ -343,8 +343,8 @@ pub(super) fn subscription(topics: &[Name], owned: &BTreeSet<Partition>) -> Byte
     bytes.freeze()
 }
 
-/// The assignment of a leader: the n-th partition for the n-th subscriber. With cooperative members, partitions that
-/// another member still owns are left out.
+/// The assignment of a leader: the n-th partition for the n-th subscriber. With cooperative members,
+/// partitions that another member still owns are left out.
 fn assign(image: &ClusterImage, members: &[JoinedMember], is_cooperative: bool) -> Vec<(Name, Bytes)> {
     let members: Vec<_> =
         members.iter().map(|m| (&m.member, codec::subscription(&m.metadata).unwrap())).collect();

@@ -1,5 +1,6 @@
-//! Invariants for random sequences of events: members of both protocols join, leave, die, return with their instance
-//! id, change subscriptions and lose answers, while topics are created and grow and coordinators change.
+//! Invariants for random sequences of events: members of both protocols join, leave, die, return with their
+//! instance id, change subscriptions and lose answers, while topics are created and grow and coordinators
+//! change.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -14,8 +15,8 @@ use crate::group::context::{CoordinatorResult, Ticket};
 
 const TOPICS: [&str; 3] = ["ta", "tb", "u"];
 const CLIENTS: usize = 7;
-/// Simulated time in which a group becomes stable without further events. Includes the session and rebalance timeout
-/// of dead members.
+/// Simulated time in which a group becomes stable without further events. Includes the session and rebalance
+/// timeout of dead members.
 const SETTLES_WITHIN_MS: Millis = 180_000;
 const ROUND_MS: Millis = 500;
 /// By then the session and rebalance timeouts of all dead members have expired.
@@ -308,13 +309,14 @@ impl Model {
         }
     }
 
-    /// Invariant: without further events the group becomes stable, and every subscribed partition has one owner.
+    /// Invariant: without further events the group becomes stable, and every subscribed partition has one
+    /// owner.
     fn assert_settles(&mut self) {
         let mut why = None;
         for round in 0..SETTLES_WITHIN_MS / ROUND_MS {
-            // A classic leader detects new partitions from its own metadata: here all clients check now, and again
-            // when all members have joined. A returning static member starts no rebalance (KIP-345), even if it had to
-            // revoke partitions.
+            // A classic leader detects new partitions from its own metadata: here all clients check now, and
+            // again when all members have joined. A returning static member starts no rebalance (KIP-345),
+            // even if it had to revoke partitions.
             if round == 0 || round == ALL_ARE_IN_AFTER_MS / ROUND_MS {
                 self.classic_members_join_again();
             }

@@ -58,7 +58,8 @@ fn stable_group(members: usize) -> (World, Vec<Client>) {
     (world, clients)
 }
 
-/// The CPU time of ten heartbeats without changes: the median over all members, which an interruption does not change.
+/// The CPU time of ten heartbeats without changes: the median over all members, which an interruption does
+/// not change.
 fn cost_of_heartbeats(world: &mut World, clients: &mut [Client]) -> Duration {
     let cost = |ten: &mut [Client]| {
         let begin = Clock::cpu_time_of_thread();

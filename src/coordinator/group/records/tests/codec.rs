@@ -192,7 +192,8 @@ fn epoch_count_must_match_partition_count() {
 
 #[test]
 fn null_in_a_tagged_field_is_decoded() {
-    // A member as a broker of Apache Kafka 4.3.1 writes it, with `ClassicMemberMetadata` null: the marker in the tagged field is 0.
+    // A member as a broker of Apache Kafka 4.3.1 writes it, with `ClassicMemberMetadata` null: the marker in
+    // the tagged field is 0.
     let key = b"\x00\x05\x00\x01g\x00\x01m";
     let value =
         b"\x00\x00\x00\x00\x08rdkafka\x0b/127.0.0.1\x02\x07orders\x01\x00\x04\x93\xe0\x00\x01\x00\x01\x00";

@@ -1,4 +1,5 @@
-//! Records written by Apache Kafka 4.3.1's own classes (`tests/fixtures/golden/kafka-4.3.1/GroupRecords.java`).
+//! Records written by Apache Kafka 4.3.1's own classes
+//! (`tests/fixtures/golden/kafka-4.3.1/GroupRecords.java`).
 
 use bytes::Bytes;
 use ketcd_protocol::messages::consumer_group::{DescribedPartitions, MemberAssignment};

@@ -1,9 +1,10 @@
-//! Invariants for random commands from members of both protocols and admin clients, with expired deadlines and changes
-//! of coordinators:
+//! Invariants for random commands from members of both protocols and admin clients, with expired deadlines
+//! and changes of coordinators:
 //!
 //! - every request is answered exactly once, and none waits forever;
 //! - a replay of the encoded log gives the present state ([`invariant_the_log_is_the_state`]);
-//! - only members of the present generation commit (rule G1), and committed offsets change only by commits and deletions (rule G3);
+//! - only members of the present generation commit (rule G1), and committed offsets change only by commits
+//!   and deletions (rule G3);
 //! - offsets of a transaction count when it is committed, unless a later record counts before.
 
 use std::collections::BTreeMap;

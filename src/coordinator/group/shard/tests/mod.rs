@@ -1,5 +1,5 @@
-//! Answers of the shard itself: Kafka's errors for unknown groups and members, groups that have only offsets, and
-//! invariants for random commands ([`laws`]).
+//! Answers of the shard itself: Kafka's errors for unknown groups and members, groups that have only offsets,
+//! and invariants for random commands ([`laws`]).
 
 mod laws;
 mod share;

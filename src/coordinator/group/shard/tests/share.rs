@@ -165,7 +165,8 @@ fn deleted_topic_is_forgotten_and_its_successor_initialized_but_the_group_never_
 proptest! {
     #![proptest_config(support::property(256))]
 
-    /// A member joins and leaves, an operator moves the first partition, tasks fail, and the coordinator changes.
+    /// A member joins and leaves, an operator moves the first partition, tasks fail, and the coordinator
+    /// changes.
     #[test]
     fn partitions_that_are_added_to_a_topic_with_state_begin_at_their_start_and_others_do_not(
         events in prop::collection::vec(0..8_u8, 0..40),

@@ -236,7 +236,8 @@ impl World {
         self.ask(commit)[0].1[0].error
     }
 
-    /// Commits offsets in a transaction that the transaction coordinator confirms. Returns the error of the first partition.
+    /// Commits offsets in a transaction that the transaction coordinator confirms. Returns the error of the
+    /// first partition.
     pub(super) fn commit_in_transaction(&mut self, producer: Producer, commit: OffsetCommit) -> ErrorCode {
         let commit = OffsetCommit { topics: self.with_ids(commit.topics), ..commit };
         let request = TransactionOffsetCommit { commit, producer, verification: None };

@@ -1,19 +1,19 @@
 //! Scenarios of groups as files: requests, and the answers, records and deadlines that follow.
 //!
-//! A file under `classic/`, `consumer/` or `offsets/` starts with a comment that describes the scenario and its
-//! source. Then it has one command per line:
+//! A file under `classic/`, `consumer/` or `offsets/` starts with a comment that describes the scenario and
+//! its source. Then it has one command per line:
 //!
 //! - `at 150ms`: advances the clock to this time and handles the deadlines on the way;
-//! - `set max_size=1`: changes a setting of the coordinator; `topics orders=3 payments=1`: sets the topics of the
-//!   cluster;
+//! - `set max_size=1`: changes a setting of the coordinator; `topics orders=3 payments=1`: sets the topics of
+//!   the cluster;
 //! - `reload`: another broker becomes coordinator: state that is not in the log is lost;
-//! - `alice> join group=g`: a request ([`parse`] has the list with the arguments). `alice` identifies it until it is
-//!   answered.
+//! - `alice> join group=g`: a request ([`parse`] has the list with the arguments). `alice` identifies it
+//!   until it is answered.
 //!
-//! Lines that start with two spaces are effects, in this order: records, answers (`alice< join ...`), new or moved
-//! deadlines (without sessions). Effects of a deadline follow the `at` line, with their time. `KETCD_BLESS=1` rewrites
-//! the effects; review the difference like code. After each file all its records are replayed on an empty shard, which
-//! must reach the same state.
+//! Lines that start with two spaces are effects, in this order: records, answers (`alice< join ...`), new or
+//! moved deadlines (without sessions). Effects of a deadline follow the `at` line, with their time.
+//! `KETCD_BLESS=1` rewrites the effects; review the difference like code. After each file all its records are
+//! replayed on an empty shard, which must reach the same state.
 
 mod parse;
 mod show;

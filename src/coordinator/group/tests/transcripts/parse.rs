@@ -1,7 +1,7 @@
 //! Parses and runs a line of a transcript.
 //!
-//! Arguments are `key=value` without spaces; missing ones have the defaults in this file. Lists are separated by
-//! commas, nested lists by `+`.
+//! Arguments are `key=value` without spaces; missing ones have the defaults in this file. Lists are separated
+//! by commas, nested lists by `+`.
 
 use std::cell::RefCell;
 use std::collections::BTreeMap;
@@ -199,8 +199,8 @@ fn command(world: &mut World, label: &str, what: &str, of: &Arguments<'_>) -> Re
     })
 }
 
-/// `protocols=range:orders+payments,sticky:orders`: for type `consumer` the topics of a subscription, else the opaque
-/// metadata.
+/// `protocols=range:orders+payments,sticky:orders`: for type `consumer` the topics of a subscription, else
+/// the opaque metadata.
 fn join(world: &mut World, group: Name, label: &str, of: &Arguments<'_>) -> Result<Command, String> {
     let version: i16 = of.number("version", 9)?;
     let protocol_type = of.text("type", "consumer");
@@ -308,7 +308,8 @@ fn partitions(text: &str) -> Result<PartitionsByName, String> {
     Ok(topics.into_iter().map(|(name, indexes)| (name.into(), indexes)).collect())
 }
 
-/// `alice-1:p0+p1`: member and opaque assignment; `alice-1:!orders/0+1;payments/0`: a `ConsumerProtocolAssignment`.
+/// `alice-1:p0+p1`: member and opaque assignment; `alice-1:!orders/0+1;payments/0`: a
+/// `ConsumerProtocolAssignment`.
 fn pair(word: &str) -> (Name, Bytes) {
     let (member, assignment) = word.split_once(':').unwrap_or((word, ""));
     let bytes = match assignment.strip_prefix('!') {

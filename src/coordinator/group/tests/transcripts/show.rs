@@ -67,7 +67,8 @@ impl Line {
     }
 }
 
-/// Opaque bytes: printed as topics if they are a subscription, as partitions if they are an assignment, else as text.
+/// Opaque bytes: printed as topics if they are a subscription, as partitions if they are an assignment, else
+/// as text.
 fn bytes(bytes: &[u8]) -> String {
     if let Ok((partitions, _)) = assignment(bytes) {
         let of = |(topic, indexes): &(Name, Vec<i32>)| {

@@ -148,8 +148,8 @@ impl World {
         effects
     }
 
-    /// Invariant: a replay of the records on an empty shard gives the present state, except for state that is not in
-    /// the log (members of a generation that has no assignment yet).
+    /// Invariant: a replay of the records on an empty shard gives the present state, except for state that is
+    /// not in the log (members of a generation that has no assignment yet).
     pub fn assert_replayed_is_the_same(&mut self, name: &str) {
         let mut replayed = self.replayed();
         replayed.loaded(self.now, &self.settings, &self.image);
@@ -160,8 +160,8 @@ impl World {
         assert_eq!(lived, replayed, "{name}: a replay of the records gives another state");
     }
 
-    /// The state of a shard that is in the log. Excludes classic groups that are rebalancing, in `of` or in this
-    /// shard.
+    /// The state of a shard that is in the log. Excludes classic groups that are rebalancing, in `of` or in
+    /// this shard.
     fn durable_state(&mut self, of: Option<&StandaloneShard>) -> Vec<String> {
         let groups = of.unwrap_or(&self.shard).groups();
         let states: Vec<(Name, GroupState)> =

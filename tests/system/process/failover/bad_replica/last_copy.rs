@@ -1,4 +1,5 @@
-//! With `min.insync.replicas=1` the brokers are stopped in turn, and the last one loses records that the others have (rule U1).
+//! With `min.insync.replicas=1` the brokers are stopped in turn, and the last one loses records that the
+//! others have (rule U1).
 
 use std::fs;
 
@@ -28,7 +29,8 @@ impl Brokers {
         }
     }
 
-    /// Waits until health says that the election waits for exactly these brokers, and returns the command that it advises.
+    /// Waits until health says that the election waits for exactly these brokers, and returns the command
+    /// that it advises.
     async fn until_election_waits_for(&self, ids: &[i32]) -> String {
         let causes: Vec<_> = ids.iter().map(|id| format!("broker {id} is offline")).collect();
         let fact = format!("may have more records: {}.", causes.join("; "));

@@ -181,7 +181,8 @@ async fn only_replica_from_an_older_snapshot_does_not_reuse_committed_offsets() 
     brokers.until_command(ACCEPT, 0, "1 range given up").await;
 }
 
-/// Leaves the committed offset of a group at the end of `t-0`. Brokers 2 and 3 alone can coordinate that group, and are stopped with broker 1.
+/// Leaves the committed offset of a group at the end of `t-0`. Brokers 2 and 3 alone can coordinate that
+/// group, and are stopped with broker 1.
 async fn commit_and_stop_all(brokers: &mut Brokers) {
     brokers.until_command("group seek g --topic t --to-latest --yes", 0, "").await;
     brokers.until_command("topic reassign __consumer_offsets 0=2,3 --wait", 0, "").await;

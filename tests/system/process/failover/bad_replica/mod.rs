@@ -34,7 +34,8 @@ fn value_of(number: i64) -> String {
     format!("value {number}.")
 }
 
-/// The offsets and values that a consumer with `read_committed` gets from this broker, up to the end or to an error.
+/// The offsets and values that a consumer with `read_committed` gets from this broker, up to the end or to an
+/// error.
 async fn consume(
     peer: &mut BrokerConn,
     topic: &str,

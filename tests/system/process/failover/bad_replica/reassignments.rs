@@ -16,7 +16,8 @@ impl Brokers {
         self.until_in_sync("t").await;
     }
 
-    /// Starts a cluster in which broker 1 knows its damage, and follows broker 2. Its repair waits, because broker 3 is stopped.
+    /// Starts a cluster in which broker 1 knows its damage, and follows broker 2. Its repair waits, because
+    /// broker 3 is stopped.
     async fn with_damaged_preferred_replica(settings: &[&str]) -> Option<Self> {
         let mut brokers = Self::start(settings).await?;
         brokers.create_topic(1, "t", &[&[1, 2, 3]], &[("min.insync.replicas", "2")]).await;
@@ -105,7 +106,12 @@ async fn damage_that_all_replicas_share_does_not_block_fewer_replicas() {
 async fn lower_replication_factor_removes_the_damaged_replica() {
     let folder = directory();
     let file = folder.path().join("t.yaml");
-    fs::write(&file, "kind: KafkaTopic\nmetadata: {name: t}\nspec: {partitions: 1, replicas: 1, config: {min.insync.replicas: 2}}").unwrap();
+    fs::write(
+        &file,
+        "kind: KafkaTopic\nmetadata: {name: t}\n\
+         spec: {partitions: 1, replicas: 1, config: {min.insync.replicas: 2}}",
+    )
+    .unwrap();
 
     for command in ["topic reassign t -r 1".to_owned(), format!("apply -f {}", file.display())] {
         let Some(brokers) = Brokers::with_damaged_preferred_replica(&[]).await else { return };

@@ -1,4 +1,5 @@
-//! The table for three replicas: file × fault × kind of topic × state of the broker. Each cell is a partition that broker 1 leads.
+//! The table for three replicas: file × fault × kind of topic × state of the broker. Each cell is a partition
+//! that broker 1 leads.
 //!
 //! `make torture` runs all cells, and `make test-all` every seventh.
 
@@ -51,7 +52,8 @@ fn cells(state: State) -> Vec<Cell> {
         cells.extend(single.map(|ending| Cell { ending, place: 0, fault }));
     }
 
-    // A mapped file that becomes shorter can end the process (rule S2), which is then a cell of a killed broker.
+    // A mapped file that becomes shorter can end the process (rule S2), which is then a cell of a killed
+    // broker.
     let ends_process = |cell: &Cell| {
         matches!(cell.fault, FileFault::Emptied | FileFault::Cut)
             && [".log", ".index", ".timeindex"].contains(&cell.ending)
