@@ -1,10 +1,20 @@
-//! Questions to a cluster and changes of it, for the commands and the web UI. They use Kafka's protocol, so
-//! they work with any Kafka broker.
+//! The questions to a cluster, and the changes of it, that the commands and the web UI share.
 //!
-//! Results are types whose JSON is stable, and an [`Error`] says with its kind what has happened. Nothing
-//! here parses options or prints.
+//! The functions here send Kafka requests to a cluster, and combine the responses into a typed result.
+//! Because they use Kafka's protocol, they work with any Kafka broker. The JSON of the results is stable:
+//! commands print it, and the web UI returns it. Each [`Error`] has an [`ErrorKind`], from which the commands
+//! derive an exit code and the web UI an HTTP status. Nothing in this crate parses options or prints.
 //!
-//! Read first: [`error`], then [`client`].
+//! | module | subject |
+//! |---|---|
+//! | [`client`] | the connections to a whole cluster: its brokers, partition leaders and coordinators |
+//! | [`cluster`] | the brokers, and what is wrong with the cluster |
+//! | [`topic`], [`why`] | topics and their partitions; why a partition last changed |
+//! | [`group`], [`txn`] | groups and their offsets; transactions |
+//! | [`acl`], [`user`] | ACLs; users with SCRAM credentials |
+//! | [`wait`] | waiting for a cluster, with a time limit |
+//!
+//! Begin reading at [`error`](mod@error), and then read [`client`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,27 +1,63 @@
-//! The broker: connects the modules of the lower layers, and runs the tasks that follow the cluster's
-//! metadata.
+//! The state of a running broker, and the background tasks that keep it in line with the cluster's metadata.
 //!
-//! Each part has a type that owns its state and holds the parts that it uses. A part uses only those in the
-//! rows above its own.
+//! The crates below this one each solve one problem: [`ketcd_log`] stores records, [`ketcd_metadata`] talks
+//! to etcd, [`ketcd_replication`] decides who leads and what is committed, and [`ketcd_coordinator`] runs
+//! groups and transactions. This crate connects them to each other and to the other brokers. The crate
+//! `ketcd_handlers` decodes requests and calls it.
+//!
+//! A [`Broker`] consists of parts. Each part has a type that owns its state, and that holds the other parts
+//! that it uses. A part uses only the parts in the rows above its own, and `tests/tidy` checks that no two
+//! folders import each other.
 //!
 //! | module | type | subject |
 //! |---|---|---|
 //! | [`context`] | [`BrokerContext`] | configuration, metadata, logs and partitions |
 //! | `peers` | `Peers` | requests to other brokers |
-//! | [`links`], [`relay`] | | finds broken links to other brokers, and sends requests around them |
-//! | [`auth`] | [`Auth`] | who may do what, and how much |
+//! | [`links`], [`relay`] | | broken links between brokers, and ways around them |
+//! | [`auth`] | [`Auth`] | permissions and quotas |
 //! | [`fetch`], [`replica_fetcher`] | [`Fetches`], `Fetchers` | the leader's and the follower's side of Fetch |
 //! | [`strays`] | [`StrayLogs`] | logs whose topic is not in etcd |
-//! | [`tiering`] | [`Tiering`] | connects tiered partitions to the bucket, and deletes what topics have left there |
-//! | [`election`] | [`Elections`], [`AfterRestore`] | takes leaderships and hands them over |
+//! | [`tiering`] | [`Tiering`] | tiered partitions, and deleting what topics leave in the bucket |
+//! | [`election`] | [`Elections`], [`AfterRestore`] | taking leaderships and handing them over |
 //! | [`admin`] | [`Admin`] | changes that clients request |
-//! | [`coordinators`] | [`Coordinators`] | connects the coordinators to their logs |
-//! | [`transactions`], [`share`] | [`Transactions`], [`ShareGroups`] | connect the coordinators to the leaders of partitions |
+//! | [`coordinators`] | [`Coordinators`] | the coordinators and their logs |
+//! | [`transactions`], [`share`] | [`Transactions`], [`ShareGroups`] | work between coordinators and partition leaders |
 //! | [`replicas`] | [`Replicas`] | ISR changes, failed disks, repairs, removal of replicas |
-//! | [`controller`], [`metadata`] | | tasks: what only the controller runs; the backup of the metadata |
+//! | [`controller`] | | the tasks that only the controller runs |
+//! | [`metadata`] | | backups of the metadata, cached Metadata responses |
 //! | [`reports`] | [`Reports`] | what operators read |
 //!
-//! Read first: [`Broker`], then [`reconcile`], which opens logs and changes roles when the image changes.
+//! [`errors`] gives each error of the lower crates its Kafka error code.
+//!
+//! Begin reading at [`Broker`]. Then read [`reconcile`], which opens logs and changes the roles of partitions
+//! whenever there is a new *image*, which is an immutable snapshot of the cluster's metadata.
+//!
+//! # Tasks
+//!
+//! The first task is [`reconcile::run`]. When it has applied the first image, [`Broker::start_tasks`] and the
+//! crate `ketcd_node` start the other tasks. They run on the *control runtime*, which is the tokio runtime of
+//! the main thread. Only the tasks that call the bucket run on the threads of tiered storage.
+//!
+//! A task gets only the part that it uses, such as [`Elections`] or the [`BrokerContext`]. Three tasks use
+//! several parts, and get the whole [`Broker`]: the task that applies images, the task that reacts to a disk
+//! that hangs, and the task that applies resource files through the handlers.
+//!
+//! | tasks in | what they do |
+//! |---|---|
+//! | [`reconcile`] | open logs, and give partitions their roles |
+//! | [`context`] | announce that the last log is recovered; compare clocks; confirm settings |
+//! | [`election`] | elect leaders, also after a restore; detect dead brokers; drain |
+//! | [`links`] | probe the links to other brokers; without etcd, ask them who leads |
+//! | [`replicas`] | change the ISR; repair damaged logs; handle failed and full disks; expire strays |
+//! | [`controller`] | carry out the controller's plan and rebalances, on the controller |
+//! | [`coordinators`] | run the timers of the coordinators; add replicas to internal topics |
+//! | [`share`] | load idle share partitions, and find lost state |
+//! | [`metadata`] | back up the metadata; store the broker's last address |
+//! | [`admin`] | create the initial topics; end the undo period of deleted topics |
+//! | [`fetch`] | expire fetch sessions |
+//! | [`reports`] | sample the traffic |
+//! | `ketcd_node` | follow certificates, OAuth keys, passwords, addresses and `resources.path` |
+//! | `ketcd_node` | replace the threads that a disk blocks |
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

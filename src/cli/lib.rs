@@ -1,10 +1,31 @@
-//! The command line: commands that run a broker, that access a cluster over Kafka's protocol, and that read
-//! files and metadata.
+//! The command line of the program `ketcd`.
 //!
-//! Every network command uses the plain Kafka protocol and works against any Kafka broker. Data goes to
-//! stdout, messages go to stderr; errors state cause, place and remedy ([`exit`]).
+//! [`main`] parses the arguments, runs the command, and turns its error into a message and an exit code.
+//! There are three kinds of commands:
 //!
-//! Read first: [`args`], then [`exit`] and [`client`].
+//! | kind | modules |
+//! |---|---|
+//! | running a broker | [`run`] |
+//! | asking or changing a cluster | [`topic`], [`group`], [`txn`], [`cluster`], [`security`], [`config`], [`apply`], [`why`], [`doctor`], [`perf`] |
+//! | working on files or on etcd, without a broker | [`log`], [`meta`], [`adopt`] |
+//!
+//! The commands that talk to a broker use the plain Kafka protocol, so they work with any Kafka broker. This
+//! crate has their options and their output. The requests that they share with the web UI are in
+//! [`ketcd_admin`]. Loops over records are in [`ketcd_records`] and [`ketcd_perf`], because a release build
+//! does not optimise this crate.
+//!
+//! Begin reading at [`args`], which lists the commands. Then read [`exit`], and [`client`], which has the
+//! options with which a command reaches its cluster.
+//!
+//! # Output
+//!
+//! Data goes to stdout, and messages go to stderr. An error states its cause, its place and a remedy, and
+//! each kind of error has an exit code ([`exit`]).
+//!
+//! Names and messages come from clients, brokers and files, so they may contain characters that control a
+//! terminal. Therefore only three places in ketcd print, and each escapes control characters:
+//! [`terminal::output`], [`ketcd_records`] and [`ketcd_base::telemetry::logging`]. Commands build their text
+//! line by line with [`terminal::screen`], so that no name can begin a line of its own.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,12 +1,27 @@
-//! A Kafka client: a small asynchronous connection to any Kafka broker.
+//! A small asynchronous Kafka client. Brokers use it to talk to each other, and the commands and tests use it
+//! to talk to any Kafka broker.
 //!
-//! One [`BrokerConn`] is one TCP connection with one request in flight ([`BrokerConn::call`]). For callers
-//! that manage correlation ids themselves it can be split into two halves that pipeline raw frames
-//! ([`BrokerConn::into_halves`]). The size of a frame is checked before it is read. Responses are decoded by
-//! the codec crate without the guard, because the user chose the broker.
+//! A [`BrokerConn`] is one TCP connection with one request in flight ([`BrokerConn::call`]). A caller that
+//! manages correlation ids itself can split the connection into two halves, and pipeline raw frames through
+//! them ([`BrokerConn::into_halves`]). This crate does not find the leaders or coordinators of a cluster: the
+//! crate `ketcd_admin` does that.
 //!
-//! The command line uses the codec's message structs only through this file: [`messages`], [`StrBytes`],
-//! [`Request`].
+//! The size of a response is checked before the response is read. The crate `kafka_protocol` then decodes it
+//! without the validation that a broker applies to requests ([`ketcd_protocol::guard`]), because the user has
+//! chosen the broker.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`admin`] | requests for topics, configurations, users, ACLs and quotas, with plain types |
+//! | [`inter_broker`] | requests between brokers, with plain types |
+//! | [`replica_fetch`] | a follower's pipelined Fetch requests |
+//! | [`reports`] | what ketcd reports through DescribeConfigs |
+//! | [`login`] | SASL authentication |
+//!
+//! The commands use the message structs of `kafka_protocol` only through the re-exports of this crate, such
+//! as [`messages`], [`StrBytes`] and [`Request`].
+//!
+//! Begin reading at [`BrokerConn`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

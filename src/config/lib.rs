@@ -1,14 +1,17 @@
-//! Configuration: every key is declared once, and every value has an origin.
+//! The configuration of brokers and topics. Every key is declared once, and every value remembers where it
+//! came from.
 //!
-//! - [`registry`]: all keys with type, default, checks and description, and the structs with their values
-//!   ([`BrokerConfig`], [`TopicConfig`], ...).
-//! - [`load()`] reads and merges all sources: `server.properties` or `ketcd.toml`, environment, flags. It
-//!   reports all errors together.
-//! - [`Dynamic`] values in etcd override them while the broker runs. [`alter`] checks changes, [`describe`]
-//!   lists values.
+//! 1. [`registry`] declares all keys, each with its type, default, checks and description. It also has the
+//!    structs that hold their values, such as [`BrokerConfig`] and [`TopicConfig`].
+//! 2. At the start, [`load()`] reads and merges all [`sources`]: `server.properties` or `ketcd.toml`, the
+//!    environment, and flags. It reports all errors together, each as a [`Problem`].
+//! 3. While the broker runs, [`Dynamic`] values from etcd override the loaded values. [`alter`] checks a
+//!    change before it is written, and [`describe`] lists the values for DescribeConfigs.
 //!
-//! This module never opens a socket and never writes. It reads files through [`ReadText`], which the caller
-//! provides.
+//! This crate never opens a socket, and never writes a file. It reads files through [`ReadText`], which the
+//! caller provides.
+//!
+//! Begin reading at [`registry`], and then read [`load()`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,15 +1,19 @@
-//! An embedded etcd: serves etcd's v3 gRPC API on loopback and stores its data in one file or in memory.
+//! A store with etcd's v3 gRPC API that runs inside the broker's process, so that a single broker needs no
+//! etcd server.
 //!
-//! For a single machine: `ketcd dev` and nodes with `etcd.endpoints = embedded`. It implements the part of
-//! the API that the broker and `etcdctl` use: KV, Watch, Lease, status, alarms, defragmentation and the
-//! member list. It can have one user with a password. It has no peers and no TLS, and therefore refuses
-//! addresses other than loopback. `tests/integration/metadata/` compares it with real etcd servers.
+//! `ketcd dev` and a broker with `etcd.endpoints = embedded` use it. It keeps its data in one file or in
+//! memory. It has no peers and no TLS, and therefore refuses to listen on any address but loopback. It can
+//! have one user with a password.
 //!
-//! This module does not depend on the broker's keys. The logic is pure ([`store`], [`mvcc`], [`txn`],
-//! [`range`], [`lease`], [`watcher`]); I/O is in [`writer`] (the file, on a thread for blocking work),
-//! [`service`] (gRPC) and [`expiry`] (expired leases).
+//! It implements the part of the API that the broker and `etcdctl` use: KV, Watch, Lease, status, alarms,
+//! defragmentation and the member list. It knows nothing of the broker's keys. The tests in
+//! `tests/integration/metadata/` compare its behaviour with real etcd servers.
 //!
-//! Read first: [`store`], then [`writer`].
+//! The logic does no I/O: it is in [`store`], [`mvcc`], [`txn`], [`range`], [`lease`] and [`watcher`]. Three
+//! modules connect it to the outside. [`service`] serves gRPC, [`writer`] writes the file on a thread that
+//! may block, and [`expiry`] revokes the leases that have expired.
+//!
+//! Begin reading at [`EmbeddedEtcd`], and then read [`store`] and [`writer`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

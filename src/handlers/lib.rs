@@ -1,12 +1,53 @@
-//! A file for each Kafka API or for a few that belong together, and a line for each API in [`REGISTRY`].
+//! The handlers of Kafka's APIs. Each API has a file, which a few related APIs may share, and a line in
+//! [`REGISTRY`].
 //!
-//! Handlers keep no state between requests: fetch sessions, partitions and metadata are in `broker/` and
-//! below. The one exception: each connection keeps the refused batches of its idempotent producers
-//! ([`dispatch::refused_batches`]). A handler takes one decoded request and returns its response immediately
-//! or later ([`MaybeFuture`](ketcd_base::types::MaybeFuture)). It never blocks, and never waits for etcd
-//! while later requests of the connection wait for it.
+//! The server passes each request frame to [`BrokerService`]. That service reads the header, validates the
+//! counts and lengths in the request, and finds the handler in the registry. The handler takes the decoded
+//! request, calls the parts of the broker, and returns its response either immediately or later
+//! ([`MaybeFuture`](ketcd_base::types::MaybeFuture)). [`dispatch`] has the code that all APIs share.
 //!
-//! Read first: [`dispatch::endpoint`], then one handler, e.g. [`describe_cluster`].
+//! A handler never blocks its thread. It also never waits for etcd while later requests of the connection
+//! wait for the handler.
+//!
+//! Handlers keep no state between requests: fetch sessions, partitions and metadata belong to
+//! [`ketcd_broker`] and the crates below it. The one exception is that each connection remembers the refused
+//! batches of its idempotent producers ([`dispatch::refused_batches`]).
+//!
+//! Begin reading at [`dispatch::endpoint`](mod@dispatch::endpoint), and then read a short handler such as
+//! [`describe_cluster`].
+//!
+//! # Permissions
+//!
+//! Each handler checks the permissions of the client (rule X9). If the client may do only a part of a
+//! request, the handler does that part, and each refused item gets an error of its own in the response. A
+//! test sends every API of the registry without permissions.
+//!
+//! # How to add an API
+//!
+//! 1. Describe the request in `src/protocol/apis.rs`, so that [`ketcd_protocol::guard`] can validate it.
+//!    - If the crate `kafka_protocol` has the API's last version, use its structs.
+//!      `tests/fixtures/requests.py` prints the entry for `apis.rs`. Add the error codes of the response to
+//!      `src/protocol/codec/response_fields.rs`.
+//!    - Otherwise, declare the request and the response with `message!` in `src/protocol/messages/`.
+//!      `src/protocol/codec/message.rs` explains the notation.
+//! 2. Write the handler in a file of this crate, whose first line names the API's key and versions. The
+//!    handler must not block, and its state belongs in a part of [`ketcd_broker`] or in a crate below it.
+//!    Implement one of these traits:
+//!    - [`Api`], if the response may be ready immediately;
+//!    - [`AsyncApi`](dispatch::endpoint::AsyncApi), if the response always waits;
+//!    - [`RawApi`], if the handler builds the response frame itself, as Produce and Fetch do.
+//!
+//!    The first two traits pass the client's permissions to the handler as an `Access`. A `RawApi` must get
+//!    the permissions from its [`RequestContext`].
+//! 3. Add a line to [`REGISTRY`], in the order of the API keys. ApiVersions then advertises the API.
+//! 4. Add the API to the tests:
+//!    - add it to `tests/harness/src/bodies/codec.rs`;
+//!    - add a valid request to `tests/integration/broker/sample/mod.rs`;
+//!    - add a reader of its error code, and a check of its response, to
+//!      `tests/integration/broker/registry/mod.rs`.
+//!
+//!    The tests that go through the registry then send the request in every version, without permissions
+//!    (`tests/integration/broker/security.rs`), and malformed (`tests/integration/hostile/`).
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

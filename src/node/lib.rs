@@ -1,4 +1,79 @@
-//! A whole broker in this process: starts the modules in order and stops them in reverse order.
+//! Starts and stops a whole broker in this process.
+//!
+//! [`Node::start`] builds a broker from the other crates, in this order:
+//!
+//! 1. It loads the certificates, binds the listeners, and opens the admin port.
+//! 2. It opens the log directories, and starts the embedded etcd if the configuration asks for it.
+//! 3. It registers the broker in etcd, and waits until the broker has applied its first *image*, which is a
+//!    snapshot of the cluster's metadata.
+//! 4. It starts the background tasks, and begins to serve clients.
+//!
+//! [`Node::stop`] first hands the leaderships over, and then closes the connections, the tasks and the logs.
+//! It revokes the lease in etcd only after that, because no other broker may take over before the logs are
+//! closed.
+//!
+//! [`options`] translates the configuration into the options of the other crates. [`health`] and [`metrics`]
+//! provide what the admin port reports. Most other modules are tasks that follow something outside the broker
+//! while it runs: [`certificates`], [`token_keys`], [`passwords`], [`addresses`] and [`resources`]. The head
+//! of the crate `ketcd_broker` lists all tasks.
+//!
+//! Begin reading at [`Node::start`].
+//!
+//! # Threads
+//!
+//! A broker has the following threads. The paths are below `src/`.
+//!
+//! | thread | how many | what runs on it | started in |
+//! |---|---|---|---|
+//! | main | 1 | the admin port, background tasks | `cli/run/` |
+//! | `ketcd-accept` | 1 | accepting connections | `server/acceptor.rs` |
+//! | `ketcd-data-N` | `data.threads` | connections and their handlers | `server/runtimes.rs` |
+//! | `ketcd-fetcher` | `num.replica.fetchers` | the fetches of followers | `broker/replica_fetcher/` |
+//! | `ketcd-copy` | `num.replica.fetchers` | followers that are far behind | `broker/replica_fetcher/` |
+//! | `ketcd-session` | 1 | the lease in etcd | `metadata/connect.rs` |
+//! | `ketcd-metadata` | 1 | the watch of etcd | `metadata/connect.rs` |
+//! | `storage`, `read`, `sync`, ... | on demand | waiting for disks | `log/background/io_threads.rs` |
+//! | `housekeeping` | 1 per log directory | retention, checkpoints | `log/dirs/housekeeping.rs` |
+//! | `scrub` | 1 | the search for damage | `log/dirs/housekeeping.rs` |
+//! | `hang` | 1 | detecting a disk that hangs | `log/dirs/housekeeping.rs` |
+//! | `cleaner-N` | `log.cleaner.threads` | compaction | `log/cleaner/` |
+//! | `log-move` | 1 | moves between log directories | `log/moves/` |
+//! | `ketcd-tier` | half the cores | all calls to the bucket | `tier/storage.rs` |
+//! | `ketcd-schemas` | up to 4 | schemas for the web UI | `schemas/workers.rs` |
+//! | `ketcd-look-up` | 1 per pending name | DNS look-ups | `base/net/dns.rs` |
+//! | `ketcd-stderr` | 1 | writing log lines | `base/telemetry/stderr.rs` |
+//! | tokio's blocking threads | on demand | long computations | `base/types/task.rs` |
+//!
+//! **The main thread** runs the *control runtime*, which is the tokio runtime for the admin port and the
+//! background tasks. The coordinators wait there for their writes to be committed, so all those writes end on
+//! this one thread.
+//!
+//! **The data threads** each run a single-threaded *data runtime*, with one task for each connection. By
+//! default there is one data thread per core, and a connection uses one thread at a time. The acceptor gives
+//! each new connection to the data thread with the fewest connections, and makes no TLS handshake itself.
+//! Connections that carry small batches share the first data thread while it has time for them
+//! (`server/load.rs`). The head of [`ketcd_server`] lists the locks that the data threads share.
+//!
+//! **The fetcher threads** replicate. By default there are half as many as data threads, and at most 8. A
+//! configured number is limited to 32. A partition uses one fetcher at a time. The same number of copy
+//! threads serves the replicas that are far behind, over connections of their own.
+//!
+//! **The storage threads** form a pool for each kind of work that waits for a disk, and each log directory
+//! has its own pools for the work on its logs. The pools for appends, reads and recovery have up to
+//! `storage.threads` threads, which by default is half the data threads and at least 4. The pools that sync
+//! have up to 32.
+//!
+//! **The tier threads** exist only with tiered storage, and there are no more of them than parallel uploads.
+//! They run a task for each tiered partition that the broker leads, the downloads, and the tasks of
+//! `broker/tiering/`.
+//!
+//! **The schema threads** exist only while they are used. Two of them parse schemas, and two decode and
+//! encode records for the web UI.
+//!
+//! **tokio's blocking threads** render `/metrics`, for at most two scrapes at once. They also compute the
+//! controller's plans for a rebalance, and load the state of a coordinator.
+//!
+//! **Log lines** wait in a bounded queue for `ketcd-stderr`. That thread does not exist if stderr is a file.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,14 +1,23 @@
-//! The Kafka protocol: framing, headers, request validation, record batches, codecs, error codes.
+//! The bytes of Kafka's protocol: the requests and responses on sockets, and the record batches on sockets
+//! and in files.
 //!
-//! This module handles all bytes of Kafka's protocol, on sockets and, as record batches, in files. The crate
-//! `kafka-protocol` decodes and encodes ordinary messages, and [`guard`] validates its input. Others, such as
-//! Produce and Fetch, have their own codec ([`codec::message`]). Must not depend on connections, logs,
-//! metadata or the set of served APIs.
+//! The external crate `kafka-protocol` decodes and encodes ordinary messages, after [`guard`] has validated
+//! the counts and lengths in its input. Other messages, such as Produce and Fetch, are declared in
+//! [`messages`], and have a codec of their own ([`codec::message`](mod@codec::message)).
 //!
-//! No function here panics on bytes from a peer or a disk, or allocates memory according to an unchecked
-//! number in them.
+//! | module | subject |
+//! |---|---|
+//! | [`records`] | record batches, their records, and compression |
+//! | [`apis`] | the versions of each API, and the fields of its request |
+//! | [`guard`] | validating a request against those fields |
+//! | [`codec`], [`messages`] | headers and fields; the messages that ketcd declares itself |
+//! | [`error`](mod@error) | Kafka's error codes |
 //!
-//! Read first: [`records::batch`], then [`guard`].
+//! No function in this crate panics on bytes from a peer or a disk, and none allocates memory according to an
+//! unchecked number in such bytes. The crate must not depend on connections, logs, metadata, or the set of
+//! APIs that the broker serves.
+//!
+//! Begin reading at [`records::batch`], and then read [`guard`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

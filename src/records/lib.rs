@@ -1,11 +1,21 @@
-//! The code that each record passes in the commands and the web UI: reading, printing, searching, producing,
-//! and checking segment files.
+//! The code that each record passes in the commands and in the web UI: reading, printing, searching and
+//! producing records, and checking segment files.
 //!
-//! This crate is optimised, and its callers are not. The body of a generic function or of an `async fn` is
-//! compiled in the crate that uses it. So every loop over records is entered through a plain function without
-//! generics, which returns a boxed future if it waits.
+//! A release build optimises this crate, but not its callers `ketcd_cli` and `ketcd_web`. The body of a
+//! generic function or of an `async fn` is compiled in the crate that calls it, where it would be slow. So
+//! every loop over records is entered through a plain function without generics, which returns a boxed future
+//! if it waits.
 //!
-//! Read first: [`reading`], then [`printer`] and [`produce`].
+//! | module | subject |
+//! |---|---|
+//! | [`reading`], [`transactions`] | fetching the records of a topic; how their transactions ended |
+//! | [`printer`], [`format`](mod@format), [`output`] | printing records, with control characters escaped |
+//! | [`search`] | filling a page with the records that match a filter |
+//! | [`produce`] | turning lines into record batches |
+//! | [`segments`] | reading segment files without a broker |
+//! | [`runtime`] | the async runtime of a command |
+//!
+//! Begin reading at [`reading`], and then read [`printer`] and [`produce`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

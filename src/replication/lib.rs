@@ -1,15 +1,38 @@
-//! Replication of partitions: leader election, high watermark, ISR, and requests that wait for records.
+//! The replication of partitions: who leads, which replicas are in sync, and which records are committed.
 //!
-//! The core modules are pure functions and state machines without I/O: [`leader`] (high watermark, ISR), [`follower`] (fetch
-//! position, truncation), [`election`] (ballots, leadership transfers), [`offline`] (replicas with damaged or offline logs),
-//! [`repair`] (the steps that repair a bad replica),
-//! [`restored`] (elections after a restore of etcd), [`reassignment`] (replicas that move), [`members`] (ISR and ELR of a record),
-//! [`record`] (its changes), [`replica_selector`] (the replica that consumers read from), [`stop_order`] (brokers that stop together),
-//! [`tiered`] (what a record says about the bucket), [`links`] (links between brokers), [`deposed`] (a broker that has lost etcd).
-//! Their input is the metadata image and offsets, so the simulation runs the same code. [`partition`] connects them to I/O: it holds
-//! one partition of this broker, its log, its role and the core of that role under one lock.
+//! The leader, the ISR and the ELR (Kafka's eligible leader replicas) of a partition are stored in etcd, in
+//! its *partition record*. No controller stands between the replicas and that record. The leader writes
+//! changes of the ISR itself, and a replica that wants to lead sends a *ballot*, which is an etcd transaction
+//! that names it as the leader.
 //!
-//! Read first: [`leader`], then [`election`], then [`partition`].
+//! Most modules only decide. They are functions and state machines without I/O, clock or randomness. Their
+//! input is offsets and the *image*, a snapshot of the cluster's metadata, so the simulation in `src/sim`
+//! runs the same code as a broker.
+//!
+//! | module | what it decides |
+//! |---|---|
+//! | [`leader`] | the high watermark, and changes of the ISR |
+//! | [`follower`] | where a follower fetches, and where it truncates |
+//! | [`election`] | ballots, and transfers of the leadership |
+//! | [`members`], [`record`] | the ISR and ELR of the next partition record; changes of that record |
+//! | [`reassignment`] | the steps of a move of replicas |
+//! | [`offline`] | how a replica with a damaged or offline log leaves the partition record |
+//! | [`holes`] | who leads if logs are damaged, and whether any replica has the records |
+//! | [`repair`] | each step of the repair of a bad replica |
+//! | [`restored`] | elections after a restore of etcd |
+//! | [`replica_selector`] | the replica from which a consumer reads |
+//! | [`stop_order`] | the order of brokers that are asked to stop together |
+//! | [`tiered`] | whether a new leader must compare its log with the bucket |
+//! | [`links`] | whether the link to another broker is broken |
+//! | [`deposed`] | what a broker that has lost etcd tells its clients |
+//!
+//! [`partition`] connects these decisions to I/O. A [`Partition`] is one replica on this broker. It has the
+//! log, and keeps the role and the state machine of that role under one lock. [`fetch_waiter`] wakes the
+//! fetches that wait for records. Through [`events`], a partition asks the tasks of the crate `ketcd_broker`
+//! for work, such as a change of the ISR in etcd.
+//!
+//! Begin reading at [`leader`], and then read [`election`] and [`partition`]. Comments cite the rules in
+//! `src/RULES.md` by name.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,10 +1,17 @@
-//! Topics, users, ACLs and quotas as files: `ketcd apply`, `ketcd export`, and the folder that the controller
-//! applies.
+//! Manages topics, users, ACLs and quotas as files. `ketcd apply` and `ketcd export` use this crate, and so
+//! does the controller when it applies the folder `resources.path`.
 //!
-//! [`files`] reads what is [`Desired`], [`current`] what a cluster has, [`plan`] compares the two, and
-//! [`changes`] carries the plan out. [`owners`] knows what `--prune` may delete.
+//! Applying files takes four steps:
 //!
-//! Read first: [`plan`], then [`documents`].
+//! 1. [`files`] reads the files, and returns the [`Desired`] state. [`documents`] defines their format.
+//! 2. [`current`] reads what the cluster has.
+//! 3. [`plan`] compares the two states, and lists the changes.
+//! 4. [`changes`] carries the plan out.
+//!
+//! [`owners`] tracks who lists each object in their files, and so what `--prune` may delete. [`export`] goes
+//! the other way, and writes what a cluster has as documents.
+//!
+//! Begin reading at [`plan`], and then read [`documents`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,14 +1,21 @@
-//! Shows Avro, Protobuf and JSON records as JSON and makes them of JSON, with the schemas of a registry that
-//! has Confluent's API.
+//! Converts Avro, Protobuf and JSON records to and from JSON, with the schemas of a registry that has
+//! Confluent's API. The commands and the web UI use it to show and to produce records.
 //!
-//! This runs in the broker's process, and any client may have written the records and the schemas. So sizes,
-//! depths and times have limits, and whatever exceeds one is an error of that record alone.
+//! For the web UI, this code runs in the broker's process, and any client may have written the records and
+//! the schemas. So sizes, depths and times have limits, and a record that exceeds a limit gets an error that
+//! affects no other record.
 //!
-//! - [`wire`] finds the id of a schema in a record
-//! - [`registry`] fetches a schema with its references, and [`cache`] keeps the result
-//! - [`avro`] and [`protobuf`] parse schemas and decode records, on the threads of [`workers`]
-//! - [`json`] writes the result
-//! - [`encoder`] goes the other way: [`input`] reads JSON, and [`json_schema`] checks it
+//! A [`Decoder`] takes these steps:
+//!
+//! 1. [`wire`] finds the id of the schema in the record.
+//! 2. [`registry`] fetches the schema with its references, and [`cache`] keeps the result.
+//! 3. [`avro`] or [`protobuf`] parses the schema and decodes the record, on the threads of [`workers`].
+//! 4. [`json`] writes the result.
+//!
+//! An [`Encoder`] goes the other way. [`input`] reads its JSON, and [`json_schema`] checks that JSON if the
+//! schema is a JSON Schema.
+//!
+//! Begin reading at [`Decoder`].
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

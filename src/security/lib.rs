@@ -1,20 +1,24 @@
 //! TLS, SASL and access control: who a client is, and what it may do.
 //!
-//! Everything here works without a broker: SASL exchanges and ACLs are pure, TLS settings are built from key
-//! stores. The server accepts connections with them, and the client for other brokers opens connections with
-//! them.
+//! Everything in this crate works without a broker. The SASL exchanges and the decisions about ACLs do no
+//! I/O, and the TLS settings are built from key stores. The server uses them to accept connections, and
+//! ketcd's Kafka client uses them to open connections.
 //!
-//! - [`tls`]: certificates and keys from PEM, PKCS12 and JKS files, which are read again when they change
-//! - [`sasl`]: the exchanges of PLAIN and SCRAM, for both sides; [`sasl::scram`] has the messages and
-//!   credentials
-//! - [`oauth`]: signed tokens of OAUTHBEARER, and the keys that check them
-//! - [`http`]: requests to token providers and schema registries
-//! - [`sasl::login`]: how far a connection is authenticated
-//! - [`authorizer`]: ACLs and the decision whether a request is allowed; [`grants`] remembers what a
-//!   connection may do
-//! - [`sasl::tokens`]: delegation tokens
-//! - [`client`]: how this program connects to brokers
-//! - [`sasl::jaas`], [`principal`]: the texts of Kafka's configuration
+//! | module | subject |
+//! |---|---|
+//! | [`tls`] | certificates and keys from PEM, PKCS12 and JKS files, read again when they change |
+//! | [`sasl`] | both sides of the exchanges of PLAIN and SCRAM |
+//! | [`sasl::scram`] | the messages and credentials of SCRAM |
+//! | [`sasl::login`] | how far a connection is authenticated |
+//! | [`sasl::tokens`] | delegation tokens |
+//! | [`oauth`] | the signed tokens of OAUTHBEARER, and the keys that verify them |
+//! | [`authorizer`] | ACLs, and the decision whether a request is allowed |
+//! | [`grants`] | a cache of what a connection may do |
+//! | [`sasl::jaas`], [`principal`] | JAAS entries and principals, as Kafka's configuration writes them |
+//! | [`client`] | the TLS and SASL settings with which this program connects to brokers |
+//! | [`http`] | requests to token providers and schema registries |
+//!
+//! Begin reading at [`sasl::login`] for authentication, and at [`authorizer`] for permissions.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

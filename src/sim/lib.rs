@@ -1,37 +1,54 @@
-//! A simulated cluster, with a network that loses, delays and repeats messages, and processes that pause,
-//! crash and lose data. One thread, virtual time, everything derived from one seed.
+//! A deterministic simulation of a ketcd cluster, which checks the rules in `src/RULES.md`. This crate
+//! contains only tests.
 //!
-//! **The broker's own code** makes the decisions: `leader`, `follower`, `election`, `members`,
-//! `replica_selector`, `reassignment`, `restored`, `offline`, `links` and `deposed` of [`ketcd_replication`];
-//! [`ketcd_controller::plan`]; the keys, transactions and images of [`ketcd_metadata`]; a log's list of
-//! leader epochs.
+//! The simulated network loses, delays and repeats messages. Processes pause, crash and lose data. Everything
+//! runs on one thread in virtual time, and is derived from one seed, so a seed that fails can be replayed.
 //!
-//! **Models** stand for all code with I/O. A fault in the code that they stand for is not found here:
+//! - `make sim SEEDS=n` runs n seeds.
+//! - `make sim SEED=x` replays one seed, and prints its trace.
+//! - `make sim-bugs` checks that the simulation finds each seeded bug.
 //!
-//! | model | stands for |
+//! # What is real, and what is a model
+//!
+//! The broker's own code makes the decisions. That code has no I/O, no clock and no randomness, so the
+//! simulation runs it unchanged:
+//!
+//! - `leader`, `follower`, `election`, `members`, `replica_selector`, `reassignment`, `restored`, `offline`,
+//!   `links` and `deposed` of `ketcd_replication`;
+//! - `ketcd_controller::plan`;
+//! - the keys, transactions and images of `ketcd_metadata`;
+//! - the coordinators of transactions and groups;
+//! - a log's list of leader epochs.
+//!
+//! Models replace all code that does I/O. The simulation cannot find a fault in the code that a model
+//! replaces.
+//!
+//! | model | replaces |
 //! |---|---|
-//! | [`replica`] | [`ketcd_replication::Partition`], and the broker's fetches, fetcher and repair |
-//! | [`log`], [`storage`] | a log, and the writes that its storage threads have not done yet |
-//! | [`node`] | a host, and the marker and the proof in its log directories |
-//! | [`process`], [`stopping`], [`controller`] | the session, the watch, and the tasks of a broker |
-//! | [`etcd`] | etcd; it carries out the real transactions |
+//! | `replica` | `ketcd_replication::Partition`, and the broker's fetches, fetcher and repair |
+//! | `log`, `storage` | a log, and the writes that its storage threads have not done yet |
+//! | `node` | a host, and the marker and the proof in its log directories |
+//! | `process`, `stopping`, `controller` | the session, the watch, and the tasks of a broker |
+//! | `etcd` | etcd; the model carries out the real transactions |
 //!
-//! Where a model repeats a guard, it repeats the switch of its seeded bug. Finding that bug shows that the
-//! rule is needed and that the checker sees its breach. That the broker keeps the rule is shown by a unit
-//! test ([`ketcd_base::types::mutation::guarded`]).
+//! A *seeded bug* is a switch that disables the guard of one rule (`ketcd_base::types::mutation`). Where a
+//! model repeats a guard of the broker, it repeats the switch too. When the simulation finds such a bug, that
+//! shows that the rule is needed and that the checker sees its breach. It does not show that the broker keeps
+//! the rule. So a unit test disables the broker's own guard, and must then fail (`mutation::guarded`).
 //!
-//! - [`world`] holds the state, advances time, delivers messages, and performs operator actions: configure,
-//!   copy disks, restore etcd;
-//! - [`script`] is the interface for scenarios written by hand;
-//! - [`checker`] and [`records`] check the invariants of replication after every step, [`clients`] checks
-//!   what clients observe;
-//! - [`schedule`] derives faults from a seed; [`seeds`] runs many seeds, finds seeded bugs, and replays one
-//!   seed.
-//! - [`transactions`] is a simulation of its own, of producers with transactions and their coordinators.
-//! - [`tiering`] is another one, of the leaders of a tiered partition and their bucket.
+//! # The other modules
 //!
-//! `make sim SEEDS=n` runs n seeds; `make sim SEED=x` replays one with its trace; `make sim-bugs` runs the
-//! seeded bugs.
+//! - `world` holds the state, advances time and delivers messages. It also acts as the operator, who changes
+//!   settings, copies disks and restores etcd.
+//! - `schedule` derives faults from a seed. `seeds` runs many seeds, searches for seeded bugs, and replays
+//!   one seed.
+//! - `script` is the interface for scenarios whose steps are written out.
+//! - `checker` and `records` check the invariants of replication after every step, and `clients` checks what
+//!   clients observe.
+//! - `transactions` is a separate simulation of transactional producers and their coordinators.
+//! - `tiering` is a separate simulation of the leaders of a tiered partition and their bucket.
+//!
+//! Begin reading at `world`, and then read `checker`.
 #![cfg(all(test, unix))]
 #![deny(unsafe_code)]
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation)]

@@ -1,7 +1,20 @@
-//! The web UI on the admin port. Its routes return the JSON that the commands print, because both ask
-//! [`ketcd_admin`].
+//! The web UI, which a broker serves on its admin port.
 //!
-//! Read first: [`api`], then [`visitor`]. The browser's side is in `files/`, and begins with `main.js`.
+//! [`router`] returns the routes of the UI. They get their answers from [`ketcd_admin`], as the commands do,
+//! so they return the same JSON that the commands print. An error becomes an [`HttpFailure`], with an HTTP
+//! status for each kind of error.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`api`], [`records`] | the routes that read; searching records |
+//! | [`actions`], [`destructive`] | the routes that change something; the routes that can delete data |
+//! | [`login`], [`sessions`] | logging in and out, and the sessions of users |
+//! | [`visitor`] | what the sender of a request may see and do |
+//! | [`clusters`] | the threads and connections that serve the requests |
+//! | [`static_files`] | the files for the browser, which are compiled into the program |
+//!
+//! Begin reading at [`api`], and then read [`visitor`]. The browser's code is in `files/`, and begins at
+//! `main.js`.
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -1,12 +1,16 @@
-//! Outgoing TCP connections: to brokers, to etcd and to token providers. [`loopback`] lets a server listen on
-//! both loopback addresses.
+//! Opens outgoing TCP connections, for example to brokers, to etcd and to token providers. It copes with slow
+//! name servers, and with names that have several addresses.
 //!
-//! - The look-up of a name has its own time limit, which is that of the system's resolver with dead name
-//!   servers.
-//! - All addresses of a name are tried, and one that drops packets delays the next only briefly.
-//! - Every connection queries the resolver. While that is pending or if it fails, its last addresses are
-//!   used. They may belong to another host by now, so their failure is never [`ConnectError::Refused`], and a
-//!   connection to one is [`UnconfirmedAddress`].
+//! - The look-up of a name has a time limit of its own, which is as long as the system's resolver takes when
+//!   its name servers are dead.
+//! - All addresses of a name are tried. An address that drops packets delays the next attempt only briefly.
+//! - Every connection queries the resolver. While that query is pending, or if it fails, the last known
+//!   addresses of the name are used. They may belong to another host by now. So a failure at such an address
+//!   is never reported as [`ConnectError::Refused`], and a connection to it is marked with
+//!   [`UnconfirmedAddress`].
+//!
+//! [`loopback`] lets a server listen on both loopback addresses. [`relay`] hands an open connection to a
+//! library that only takes addresses.
 
 mod attempts;
 mod dns;

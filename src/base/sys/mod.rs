@@ -1,11 +1,22 @@
-//! The operating system: files, directories, memory maps, limits, signals. The only module with `unsafe`,
-//! `memmap2` and file system calls.
+//! ketcd's access to the operating system: files, directories, memory maps, limits and signals.
 //!
-//! Other modules use volumes, data files and maps, not descriptors. Calls that may wait for a disk report
-//! this to [`blocking`], which detects them on threads that must not block. This module does not depend on
-//! Kafka's formats.
+//! This is the only module with `unsafe` code, and the only user of `memmap2`. It also makes all file system
+//! calls, except that the metrics read `/proc` themselves. It knows nothing of Kafka's formats.
 //!
-//! Read first: [`volume`], then [`files::map`].
+//! Other code does not handle file descriptors. It uses a [`Volume`] for a log directory, a [`DataFile`] for
+//! a file in that directory, and a [`Map`] to read a file. Each call that may wait for a disk reports that to
+//! [`blocking`], which detects such calls on threads that must not block.
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`volume`] | one log directory: its files and its free space |
+//! | [`files`] | maps, locks, and small files that are replaced as a whole |
+//! | [`sigbus`] | what happens when a mapped file fails |
+//! | [`signals`], [`group_signals`], [`child`] | signals and child processes |
+//! | [`host`], [`program`], [`socket`] | the machine's limits; the program's own pages; operations on sockets |
+//! | `os` | the calls that only Linux has, and their counterparts for macOS |
+//!
+//! Begin reading at [`volume`], and then read [`files::map`].
 
 pub mod blocking;
 pub mod child;

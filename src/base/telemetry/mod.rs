@@ -1,14 +1,17 @@
-//! Log and metrics: lines on stderr and `/metrics`.
+//! What a broker tells its operators: log lines on stderr, and metrics at `/metrics`.
 //!
-//! Events are counted by function calls such as [`metrics::count`], or in [`events`] if they are rare.
-//! Counters are atomics that are added up at scrape time, so that counting costs nanoseconds on the request
-//! path. Numbers of other modules (log sizes, partition counts) are collected at scrape time through
-//! [`metrics::on_scrape`].
+//! Code counts an event by calling a function such as [`metrics::count`], or through [`events`] if the event
+//! is rare. The counters are atomics that are added up only when the metrics are scraped, so counting costs a
+//! request only nanoseconds. Values that other crates own, such as the sizes of logs and the number of
+//! partitions, are collected at each scrape through [`metrics::on_scrape`]. [`exposition`] writes the result.
 //!
-//! Times and sizes are arguments of this module. Its only I/O is writing to stderr and
-//! reading `/proc`.
+//! [`logging`] formats the log lines, and [`stderr`] writes them without ever stopping the broker.
+//! [`line_limit`] keeps clients from flooding the log.
 //!
-//! Read first: [`metrics`].
+//! Callers pass in the times and sizes that they have measured. The only I/O of this module is writing to
+//! stderr and reading `/proc`.
+//!
+//! Begin reading at [`metrics`].
 
 mod counters;
 pub mod events;

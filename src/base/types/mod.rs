@@ -1,10 +1,22 @@
-//! Basic types: identifiers, offsets, epochs, names, time.
+//! The basic types that all crates use: identifiers, offsets, epochs, names and time.
 //!
-//! Every kind of number has its own type, so that the compiler finds mix-ups. Kafka's "-1 means none" becomes
-//! `Option` where requests are decoded. This module depends on no other module and does no I/O; it is the
-//! only caller of the system clocks and of random numbers ([`clock`], [`random`]).
+//! Every kind of number has a type of its own, so that the compiler finds a mix-up of, for example, a leader
+//! epoch and a broker epoch. Where Kafka's protocol uses -1 for "none", the value becomes an `Option` when
+//! the request is decoded.
 //!
-//! Read first: [`ids`].
+//! This module depends on no other module of ketcd, and does no I/O. It is the only caller of the system's
+//! clocks ([`clock`]) and of its random numbers ([`random`]).
+//!
+//! | module | subject |
+//! |---|---|
+//! | [`ids`], [`names`], [`location`] | ids, offsets and epochs; names of topics; where a broker runs |
+//! | [`task`], [`maybe_future`] | starting tasks; a result that may be ready immediately |
+//! | [`memory`], [`quota`], [`throttle`] | limits of memory and of rates |
+//! | [`text`], [`words`] | untrusted text, numbers and lists in messages |
+//! | [`checksum`] | CRC-32C, and text files with a checksum |
+//! | [`mutation`] | switches with which tests disable the guard of a rule |
+//!
+//! Begin reading at [`ids`].
 
 pub mod checksum;
 pub mod clock;

@@ -1,12 +1,49 @@
-//! Leaderships of this broker: it campaigns for partitions whose leader is gone, and hands its own over when
-//! it drains or stops.
+//! Makes this broker the leader of partitions whose leader is gone, and hands its leaderships over when it
+//! drains or stops.
 //!
-//! [`run`] watches the images for partitions without a leader ([`leaderless`], pure), and sends the ballots
-//! that [`ketcd_replication::election`] decides. No controller is needed: the first valid ballot wins in
-//! etcd, and the broker takes the role from the image that shows it, never from the response to the ballot.
-//! [`failure_detector`] detects dead processes before their lease ends, [`suspected`] delays responses that
-//! would name a dead leader, [`drain`] hands leaderships over, and [`controlled_shutdown`] delays a stop
-//! until that is safe. Ballots that may lose records go through [`by_logs`].
+//! An election needs no controller. A replica that may lead sends a *ballot*: one etcd transaction that names
+//! it as the leader, and that compares every key on which this choice relies. [`ketcd_replication::election`]
+//! decides which ballots are due, and this module sends them.
+//!
+//! # A failover
+//!
+//! 1. When a broker process dies, its connections close and its port refuses new ones. A peer that sees both
+//!    signs ends the dead broker's session in etcd ([`failure_detector`]). If the host is silent instead, the
+//!    session lasts until its lease expires. A firewall that resets connections and refuses new ones looks
+//!    like a dead process.
+//! 2. Every broker sees in its next metadata image that the registration is gone. [`run`] finds the
+//!    partitions without a leader ([`leaderless`]). The replicas that may lead send their ballots in the
+//!    order of their priority, and the first valid ballot wins (rule E10).
+//! 3. The winner begins to lead when its image shows the change. It never takes the role from the response to
+//!    its ballot.
+//! 4. The other replicas compare leader epochs with the new leader, truncate the records that it does not
+//!    have, and fetch from it. Brokers and etcd refuse the old leader, because its epoch is too low.
+//!
+//! Meanwhile, [`suspected`] delays the responses that would send clients to the dead leader.
+//!
+//! # Elections that may lose records
+//!
+//! If the winner may lack acknowledged records, the candidate first compares the logs of all replicas
+//! ([`by_logs`]). The partition record in etcd keeps the leader epoch of such an election. Followers see it
+//! there, and set records of older epochs aside before they truncate them (rule F3).
+//!
+//! How long this election waits for offline replicas depends on the partition record:
+//!
+//! - If the last in-sync replica has lost files, it first empties the ISR
+//!   (`replication/election/last_copy.rs`). With an empty ISR and ELR, the election waits without a limit.
+//! - After a power failure, the entries of the ISR and ELR stay. The election then waits five minutes for the
+//!   replicas outside of them, because the candidate lacks at most the records that it had not synced.
+//!
+//! After a restore of etcd, the logs decide too ([`after_restore`]).
+//!
+//! # Planned changes of the leader
+//!
+//! [`drain`] hands leaderships over, and [`controlled_shutdown`] delays a stop while partitions still need
+//! this broker.
+//!
+//! The metadata does not show which replicas are damaged, so the controller asks the replicas themselves. It
+//! asks before a preferred election ([`damaged`]), and before a reassignment leaves fewer copies
+//! (`broker/controller/log_checks.rs`).
 
 pub mod after_restore;
 pub mod by_logs;

@@ -1,8 +1,27 @@
-//! Finds the links to other brokers that are broken, and what has changed while this broker cannot reach
-//! etcd.
+//! Finds out which links to other brokers are broken, and who leads while this broker cannot reach etcd.
 //!
-//! [`probe`] tests one link, [`host`] tells a silent host from a busy one, and [`deposed`] asks other brokers
-//! for the leaders. [`ketcd_replication::links`] and [`ketcd_replication::deposed`] decide.
+//! A *link* is the network path between two brokers. A broker's lease shows that it reaches etcd, but not
+//! that it reaches its followers. So each broker probes its links:
+//!
+//! 1. [`probe`] sends a probe over each link every 5 s, in which both ends exchange what they know of the
+//!    link. It probes more often while the link is not up, or while a write (`broker/replicas/links.rs`) or a
+//!    request (`broker/peers/`) waits for the other broker.
+//! 2. While a probe is late, [`host`] tells a silent host from a busy process.
+//! 3. The fetchers find a link on which probes pass but records do not
+//!    (`broker/replica_fetcher/worker/deadlines.rs`).
+//! 4. From this evidence, [`ketcd_replication::links`] decides whether the link is up, broken or recovering.
+//!
+//! When a link is broken, a leader removes that follower from the ISR early, or hands its leadership over
+//! (rules L14, L15). That decision is in `replication/leader/links.rs`. Requests between coordinators and
+//! partition leaders go through a third broker ([`crate::relay`]).
+//!
+//! A wrong judgement of a link costs only a change of the ISR or a hand-over. Both are ordinary etcd
+//! transactions, so the safety of records written with `acks=all` does not depend on the judgement.
+//!
+//! A broker that has lost etcd may have been *deposed*: other brokers may have taken over its partitions, and
+//! its metadata image does not show that. [`deposed`] therefore asks the other brokers who leads. With their
+//! answers, [`ketcd_replication::deposed`] corrects the image that clients see, and decides which roles the
+//! broker gives up (rule L16).
 
 pub mod deposed;
 mod host;

@@ -1,8 +1,30 @@
-//! ketcd's reports: read-only entries of DescribeConfigs whose values are JSON. `ARCHITECTURE.md` says how
-//! they may change.
+//! ketcd's reports: information for which Kafka's protocol has no API.
 //!
-//! All but [`TIERS`] and [`WHY`] are entries of a broker, and all but [`PROBLEMS`] are returned only if they
-//! are requested by name.
+//! A report travels as JSON in a read-only entry of DescribeConfigs that is not a setting. Each constant in
+//! this file binds the name of such an entry to the type of its value. There are reports about:
+//!
+//! - a broker's problems, warnings, status and links to other brokers;
+//! - a broker's logs: how far they reach, which of them are strays or damaged, and their last removals of
+//!   records;
+//! - the cluster: the nodes of all brokers, the offline brokers that may get replicas, deleted topics, and
+//!   the plans of a rebalance or a drain;
+//! - a topic: the state of its tiered partitions, and why a partition has its leader.
+//!
+//! [`TIERS`] and [`WHY`] are entries of a topic, and the other reports are entries of a broker. [`DAMAGED`]
+//! is both. Only [`PROBLEMS`] is returned without being requested by name.
+//!
+//! The commands and the web UI read reports. Brokers read them from each other too, for example to elect
+//! leaders after a restore of etcd.
+//!
+//! ketcd has one more extension of DescribeConfigs, which is not a report: the resource type 99 holds the
+//! owners of the objects that `ketcd apply` manages.
+//!
+//! # How to change a report
+//!
+//! The reader of a report may be of another version than the broker. A reader ignores fields that it does not
+//! know, and a broker omits an entry that it does not know. So give each new field a default, and expect that
+//! an entry may be missing. For any other change, add a new entry and keep serving the old entry. For
+//! example, `ketcd.restored.report` is served beside the older `ketcd.restored`.
 
 mod problems;
 mod repairs;
