@@ -64,7 +64,7 @@
 //! evidence:
 //!
 //! - the broker's image or, at the start, its stored copy of the metadata;
-//! - the lead of etcd's raft log over its revision, which shows whether etcd comes from a snapshot;
+//! - how far the index of etcd's raft log is ahead of its revision, which a restore from a snapshot reduces;
 //! - whether etcd's history has the last write that the broker has seen.
 //!
 //! The result is one of these:
