@@ -36,7 +36,9 @@ macro_rules! commands {
         impl $name {
             /// Runs the command. Its future is boxed, so that a poll does not pass the stack frame of all
             /// commands together.
-            pub fn run(self $(, $parameter: $type)?) -> futures_util::future::LocalBoxFuture<'static, Outcome> {
+            pub fn run(
+                self $(, $parameter: $type)?
+            ) -> futures_util::future::LocalBoxFuture<'static, Outcome> {
                 match self {
                     $(Self::$command(options) => Box::pin($run(options $(, $argument)?)),)+
                 }

@@ -132,7 +132,11 @@ pub enum MetadataError {
          etcd has lost its data, leave running brokers running, and restore it with `ketcd meta restore \
          DIR`: see docs/disaster-recovery.md#etcd-is-lost. If you have just run `ketcd adopt`, run `ketcd \
          meta copy`. A new cluster needs other log directories",
-        if found == "none" { "has no cluster of this name".to_owned() } else { format!("holds cluster {found}") }
+        if found == "none" {
+            "has no cluster of this name".to_owned()
+        } else {
+            format!("holds cluster {found}")
+        }
     )]
     ClusterIdMismatch {
         /// The id on this node's disks.

@@ -34,7 +34,9 @@ pub enum MetadataRecordError {
 
 /// Declares the types of records: the key, the newest version that is read, and the version that is written.
 macro_rules! records {
-    ($($(#[$about:meta])* $name:ident: $key:literal, reads 0 to $newest:literal, writes $written:literal;)*) => {
+    ($(
+        $(#[$about:meta])* $name:ident: $key:literal, reads 0 to $newest:literal, writes $written:literal;
+    )*) => {
         /// A record of the metadata log.
         #[derive(Debug, Clone, PartialEq)]
         pub enum MetadataRecord {
@@ -58,7 +60,9 @@ macro_rules! records {
                 }
                 reader.version = i16::try_from(version).unwrap_or(i16::MAX);
                 let record = match key {
-                    $($key if version <= $newest => Self::$name(Wire::read(&mut reader, stringify!($name))?),)*
+                    $($key if version <= $newest => {
+                        Self::$name(Wire::read(&mut reader, stringify!($name))?)
+                    })*
                     24 => return Ok(Self::EndTransaction),
                     // FenceBroker, UnfenceBroker, BrokerRegistrationChange, NoOp, ZkMigrationState,
                     // RegisterController, UnregisterController

@@ -80,7 +80,8 @@ pub const fn name(key: i16) -> &'static str {
 /// The index of each key in [`APIS`]; past its end for an unknown key.
 static PLACES: [u8; 128] = places();
 
-#[allow(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)] // evaluated at compile time
+// Evaluated at compile time.
+#[allow(clippy::indexing_slicing, clippy::cast_possible_truncation, clippy::cast_sign_loss)]
 const fn places() -> [u8; 128] {
     let mut places = [u8::MAX; 128];
     let mut place = 0;
@@ -100,7 +101,9 @@ pub fn is_flexible(key: i16, version: i16) -> bool {
 /// One entry for each API: key, name, first and last version, first flexible version, and the fields of the
 /// request (see [`super::codec::fields`]) or the type that has them.
 macro_rules! apis {
-    ($($key:literal $name:ident ($min:literal - $max:literal $(, flexible $flexible:literal +)?) $request:tt)*) => {
+    ($(
+        $key:literal $name:ident ($min:literal - $max:literal $(, flexible $flexible:literal +)?) $request:tt
+    )*) => {
         &[$(Api {
             key: $key,
             name: stringify!($name),

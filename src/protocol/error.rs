@@ -18,7 +18,9 @@ const RETRY: bool = true;
 /// Declares the codes in numerical order: number, Kafka's name, whether clients retry, and the default
 /// message.
 macro_rules! error_codes {
-    ($($(#[$default:meta])? $code:ident = $number:literal, $name:literal, $retriable:ident, $message:literal;)*) => {
+    ($(
+        $(#[$default:meta])? $code:ident = $number:literal, $name:literal, $retriable:ident, $message:literal;
+    )*) => {
         /// The error of a response. The discriminant is the number in the protocol.
         #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Default)]
         #[repr(i16)]
@@ -129,7 +131,8 @@ error_codes! {
     TransactionCoordinatorFenced = 52, "TRANSACTION_COORDINATOR_FENCED", FINAL, "Indicates that the \
         transaction coordinator sending a WriteTxnMarker is no longer the current coordinator for a given \
         producer.";
-    TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", FINAL, "Transactional Id authorization failed.";
+    TransactionalIdAuthorizationFailed = 53, "TRANSACTIONAL_ID_AUTHORIZATION_FAILED", FINAL,
+        "Transactional Id authorization failed.";
     SecurityDisabled = 54, "SECURITY_DISABLED", FINAL, "Security features are disabled.";
     OperationNotAttempted = 55, "OPERATION_NOT_ATTEMPTED", FINAL, "The broker did not attempt to execute \
         this operation. This may happen for batched RPCs where some operations in the batch failed, causing \
@@ -144,21 +147,26 @@ error_codes! {
         if, for instance, the producer's records were deleted because their retention time had elapsed. Once \
         the last records of the producerId are removed, the producer's metadata is removed from the broker, \
         and future appends by the producer will return this exception.";
-    ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", FINAL, "A partition reassignment is in progress.";
-    DelegationTokenAuthDisabled = 61, "DELEGATION_TOKEN_AUTH_DISABLED", FINAL, "Delegation Token feature is not enabled.";
-    DelegationTokenNotFound = 62, "DELEGATION_TOKEN_NOT_FOUND", FINAL, "Delegation Token is not found on server.";
+    ReassignmentInProgress = 60, "REASSIGNMENT_IN_PROGRESS", FINAL,
+        "A partition reassignment is in progress.";
+    DelegationTokenAuthDisabled = 61, "DELEGATION_TOKEN_AUTH_DISABLED", FINAL,
+        "Delegation Token feature is not enabled.";
+    DelegationTokenNotFound = 62, "DELEGATION_TOKEN_NOT_FOUND", FINAL,
+        "Delegation Token is not found on server.";
     DelegationTokenOwnerMismatch = 63, "DELEGATION_TOKEN_OWNER_MISMATCH", FINAL, "Specified Principal is not \
         valid Owner/Renewer.";
     DelegationTokenRequestNotAllowed = 64, "DELEGATION_TOKEN_REQUEST_NOT_ALLOWED", FINAL, "Delegation Token \
         requests are not allowed on PLAINTEXT/1-way SSL channels and on delegation token authenticated \
         channels.";
-    DelegationTokenAuthorizationFailed = 65, "DELEGATION_TOKEN_AUTHORIZATION_FAILED", FINAL, "Delegation Token authorization failed.";
+    DelegationTokenAuthorizationFailed = 65, "DELEGATION_TOKEN_AUTHORIZATION_FAILED", FINAL,
+        "Delegation Token authorization failed.";
     DelegationTokenExpired = 66, "DELEGATION_TOKEN_EXPIRED", FINAL, "Delegation Token is expired.";
     InvalidPrincipalType = 67, "INVALID_PRINCIPAL_TYPE", FINAL, "Supplied principalType is not supported.";
     NonEmptyGroup = 68, "NON_EMPTY_GROUP", FINAL, "The group is not empty.";
     GroupIdNotFound = 69, "GROUP_ID_NOT_FOUND", FINAL, "The group id does not exist.";
     FetchSessionIdNotFound = 70, "FETCH_SESSION_ID_NOT_FOUND", RETRY, "The fetch session ID was not found.";
-    InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", RETRY, "The fetch session epoch is invalid.";
+    InvalidFetchSessionEpoch = 71, "INVALID_FETCH_SESSION_EPOCH", RETRY,
+        "The fetch session epoch is invalid.";
     ListenerNotFound = 72, "LISTENER_NOT_FOUND", RETRY, "There is no listener on the leader broker that \
         matches the listener on which metadata request was processed.";
     TopicDeletionDisabled = 73, "TOPIC_DELETION_DISABLED", FINAL, "Topic deletion is disabled.";
@@ -173,21 +181,24 @@ error_codes! {
         from a recent leader election so the offsets cannot be guaranteed to be monotonically increasing.";
     MemberIdRequired = 79, "MEMBER_ID_REQUIRED", FINAL, "The group member needs to have a valid member id \
         before actually entering a consumer group.";
-    PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", RETRY, "The preferred leader was not available.";
+    PreferredLeaderNotAvailable = 80, "PREFERRED_LEADER_NOT_AVAILABLE", RETRY,
+        "The preferred leader was not available.";
     GroupMaxSizeReached = 81, "GROUP_MAX_SIZE_REACHED", FINAL, "The group has reached its maximum size.";
     FencedInstanceId = 82, "FENCED_INSTANCE_ID", FINAL, "The broker rejected this static consumer since \
         another consumer with the same group.instance.id has registered with a different member.id.";
     EligibleLeadersNotAvailable = 83, "ELIGIBLE_LEADERS_NOT_AVAILABLE", RETRY, "Eligible topic partition \
         leaders are not available.";
     ElectionNotNeeded = 84, "ELECTION_NOT_NEEDED", RETRY, "Leader election not needed for topic partition.";
-    NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", FINAL, "No partition reassignment is in progress.";
+    NoReassignmentInProgress = 85, "NO_REASSIGNMENT_IN_PROGRESS", FINAL,
+        "No partition reassignment is in progress.";
     GroupSubscribedToTopic = 86, "GROUP_SUBSCRIBED_TO_TOPIC", FINAL, "Deleting offsets of a topic is \
         forbidden while the consumer group is actively subscribed to it.";
     InvalidRecord = 87, "INVALID_RECORD", FINAL, "This record has failed the validation on broker and hence \
         will be rejected.";
     UnstableOffsetCommit = 88, "UNSTABLE_OFFSET_COMMIT", RETRY, "There are unstable offsets that need to be \
         cleared.";
-    ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", RETRY, "The throttling quota has been exceeded.";
+    ThrottlingQuotaExceeded = 89, "THROTTLING_QUOTA_EXCEEDED", RETRY,
+        "The throttling quota has been exceeded.";
     ProducerFenced = 90, "PRODUCER_FENCED", FINAL, "There is a newer producer with the same transactionalId \
         which fences the current one.";
     ResourceNotFound = 91, "RESOURCE_NOT_FOUND", FINAL, "A request illegally referred to a resource that \
@@ -208,13 +219,15 @@ error_codes! {
     PositionOutOfRange = 99, "POSITION_OUT_OF_RANGE", FINAL, "Requested position is not greater than or \
         equal to zero, and less than the size of the snapshot.";
     UnknownTopicId = 100, "UNKNOWN_TOPIC_ID", RETRY, "This server does not host this topic ID.";
-    DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", FINAL, "This broker ID is already in use.";
+    DuplicateBrokerRegistration = 101, "DUPLICATE_BROKER_REGISTRATION", FINAL,
+        "This broker ID is already in use.";
     BrokerIdNotRegistered = 102, "BROKER_ID_NOT_REGISTERED", FINAL, "The given broker ID was not registered.";
     InconsistentTopicId = 103, "INCONSISTENT_TOPIC_ID", RETRY, "The log's topic ID did not match the topic \
         ID in the request.";
     InconsistentClusterId = 104, "INCONSISTENT_CLUSTER_ID", FINAL, "The clusterId in the request does not \
         match that found on the server.";
-    TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", FINAL, "The transactionalId could not be found.";
+    TransactionalIdNotFound = 105, "TRANSACTIONAL_ID_NOT_FOUND", FINAL,
+        "The transactionalId could not be found.";
     FetchSessionTopicIdError = 106, "FETCH_SESSION_TOPIC_ID_ERROR", RETRY, "The fetch session encountered \
         inconsistent topic ID usage.";
     IneligibleReplica = 107, "INELIGIBLE_REPLICA", FINAL, "The new ISR contains at least one ineligible \
@@ -233,7 +246,8 @@ error_codes! {
         after receiving its updated member epoch via the ConsumerGroupHeartbeat API.";
     MismatchedEndpointType = 114, "MISMATCHED_ENDPOINT_TYPE", FINAL, "The request was sent to an endpoint of \
         the wrong type.";
-    UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", FINAL, "This endpoint type is not supported yet.";
+    UnsupportedEndpointType = 115, "UNSUPPORTED_ENDPOINT_TYPE", FINAL,
+        "This endpoint type is not supported yet.";
     UnknownControllerId = 116, "UNKNOWN_CONTROLLER_ID", FINAL, "This controller ID is not known.";
     UnknownSubscriptionId = 117, "UNKNOWN_SUBSCRIPTION_ID", FINAL, "Client sent a push telemetry request \
         with an invalid or outdated subscription ID.";
@@ -246,18 +260,21 @@ error_codes! {
     InvalidRecordState = 121, "INVALID_RECORD_STATE", FINAL, "The record state is invalid. The \
         acknowledgement of delivery could not be completed.";
     ShareSessionNotFound = 122, "SHARE_SESSION_NOT_FOUND", RETRY, "The share session was not found.";
-    InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", RETRY, "The share session epoch is invalid.";
+    InvalidShareSessionEpoch = 123, "INVALID_SHARE_SESSION_EPOCH", RETRY,
+        "The share session epoch is invalid.";
     FencedStateEpoch = 124, "FENCED_STATE_EPOCH", FINAL, "The share coordinator rejected the request because \
         the share-group state epoch did not match.";
     InvalidVoterKey = 125, "INVALID_VOTER_KEY", FINAL, "The voter key doesn't match the receiving \
         replica's key.";
     DuplicateVoter = 126, "DUPLICATE_VOTER", FINAL, "The voter is already part of the set of voters.";
     VoterNotFound = 127, "VOTER_NOT_FOUND", FINAL, "The voter is not part of the set of voters.";
-    InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", FINAL, "The regular expression is not valid.";
+    InvalidRegularExpression = 128, "INVALID_REGULAR_EXPRESSION", FINAL,
+        "The regular expression is not valid.";
     RebootstrapRequired = 129, "REBOOTSTRAP_REQUIRED", FINAL, "Client metadata is stale. The client should \
         rebootstrap to obtain new metadata.";
     StreamsInvalidTopology = 130, "STREAMS_INVALID_TOPOLOGY", FINAL, "The supplied topology is invalid.";
-    StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH", FINAL, "The supplied topology epoch is invalid.";
+    StreamsInvalidTopologyEpoch = 131, "STREAMS_INVALID_TOPOLOGY_EPOCH", FINAL,
+        "The supplied topology epoch is invalid.";
     StreamsTopologyFenced = 132, "STREAMS_TOPOLOGY_FENCED", FINAL, "The supplied topology epoch is outdated.";
     ShareSessionLimitReached = 133, "SHARE_SESSION_LIMIT_REACHED", RETRY, "The limit of share sessions has \
         been reached.";

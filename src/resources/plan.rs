@@ -133,7 +133,10 @@ impl Change {
     }
 
     pub(super) fn is_of_topic_default(&self) -> bool {
-        matches!(&self.step, Step::Config(Resource::AllBrokers, key) if registry::topic_synonym_of(key).is_some())
+        matches!(
+            &self.step,
+            Step::Config(Resource::AllBrokers, key) if registry::topic_synonym_of(key).is_some()
+        )
     }
 
     fn changes_default_of(&self, other: &Self) -> bool {

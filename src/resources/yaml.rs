@@ -28,7 +28,12 @@ pub struct Duplicate {
 /// The documents in a text. Those of a `List`, as `kubectl get` prints it, count one by one.
 pub fn split(text: &str) -> Result<Vec<Parsed>, String> {
     let options = serde_saphyr::options! {
-        budget: serde_saphyr::budget! { max_documents: 1_000_000, max_events: 50_000_000, max_nodes: 20_000_000, enforce_alias_anchor_ratio: false },
+        budget: serde_saphyr::budget! {
+            max_documents: 1_000_000,
+            max_events: 50_000_000,
+            max_nodes: 20_000_000,
+            enforce_alias_anchor_ratio: false,
+        },
         // `no` and `007` are read as strings, because they can be names.
         strict_booleans: true,
         leading_zero_numbers_as_strings: true,

@@ -245,11 +245,17 @@ mod tests {
 
         #[test]
         fn frames_are_restored_for_any_split_of_the_stream(
-            lengths in prop::collection::vec(prop_oneof![8usize..300, 16_000usize..17_000, 60_000usize..200_000], 1..12),
+            lengths in prop::collection::vec(
+                prop_oneof![8usize..300, 16_000usize..17_000, 60_000usize..200_000],
+                1..12,
+            ),
             sizes in prop::collection::vec(prop_oneof![1usize..8, 1usize..70_000], 0..60),
         ) {
-            let frames: Vec<Vec<u8>> =
-                lengths.iter().enumerate().map(|(n, length)| vec![u8::try_from(n).unwrap(); *length]).collect();
+            let frames: Vec<Vec<u8>> = lengths
+                .iter()
+                .enumerate()
+                .map(|(n, length)| vec![u8::try_from(n).unwrap(); *length])
+                .collect();
             let out = cut(&frames, sizes);
             prop_assert_eq!(out.len(), frames.len());
             for (out, frame) in out.iter().zip(&frames) {

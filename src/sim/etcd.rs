@@ -116,7 +116,10 @@ impl Etcd {
 
     fn txn(&mut self, txn: &GuardedTxn) -> EtcdResponse {
         let dead_lease = txn.operations.iter().any(|operation| {
-            matches!(operation, Operation::Put { lease, .. } if *lease != 0 && !self.state.leases.contains_key(lease))
+            matches!(
+                operation,
+                Operation::Put { lease, .. } if *lease != 0 && !self.state.leases.contains_key(lease)
+            )
         });
         if !txn.guards.iter().all(|guard| self.holds(guard)) {
             let found = txn.reads.iter().filter_map(|key| self.state.keys.get(key).cloned()).collect();

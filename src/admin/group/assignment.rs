@@ -46,7 +46,8 @@ mod tests {
 
     #[test]
     fn assignment_is_formatted_in_ranges() {
-        let bytes = b"\0\x01\0\0\0\x02\0\x01b\0\0\0\x01\0\0\0\x07\0\x01a\0\0\0\x03\0\0\0\x02\0\0\0\x01\0\0\0\x05\xff\xff\xff\xff";
+        let bytes = b"\0\x01\0\0\0\x02\0\x01b\0\0\0\x01\0\0\0\x07\
+            \0\x01a\0\0\0\x03\0\0\0\x02\0\0\0\x01\0\0\0\x05\xff\xff\xff\xff";
         assert_eq!(text(&read(bytes).unwrap()), "a:1-2,5 b:7");
         assert_eq!(read(b""), Some(BTreeMap::new()));
     }

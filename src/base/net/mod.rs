@@ -209,7 +209,9 @@ async fn connect_to_name(
         connected = after_grace => {
             return match connected {
                 Ok(connection) => Ok(connection),
-                Err(error) if after_remembered == OnRememberedFailure::Fail => Err(ConnectError::Remembered(error.into())),
+                Err(error) if after_remembered == OnRememberedFailure::Fail => {
+                    Err(ConnectError::Remembered(error.into()))
+                }
                 Err(_) => connect_to_found(look_up.await, port, timeout).await,
             };
         }

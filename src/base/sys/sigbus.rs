@@ -22,8 +22,9 @@ struct Target {
 }
 
 thread_local! {
-    static TARGET: Target =
-        const { Target { start: AtomicUsize::new(0), length: AtomicUsize::new(0), has_failed: AtomicBool::new(false) } };
+    static TARGET: Target = const {
+        Target { start: AtomicUsize::new(0), length: AtomicUsize::new(0), has_failed: AtomicBool::new(false) }
+    };
 }
 
 /// Installs the handler for the whole process. Call it before any map is touched.

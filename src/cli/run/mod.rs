@@ -143,7 +143,9 @@ async fn start(
         .map_err(|error| Error::new(ErrorKind::Internal, format!("no handler for SIGBUS: {error}")))?;
     let started = Arc::new(OnceLock::new());
     let node = tokio::select! {
-        node = Node::start(config, web_ui(Arc::clone(&started))) => node.map_err(|error| start_error(&error))?,
+        node = Node::start(config, web_ui(Arc::clone(&started))) => {
+            node.map_err(|error| start_error(&error))?
+        }
         // No request was served, so nothing needs an ordered shutdown.
         signal = stop => {
             info!("{signal} during the start: stopped");

@@ -120,7 +120,9 @@ pub fn question(text: &str) {
 /// Prints one line on stderr. It takes the arguments of `format!`.
 macro_rules! message {
     ($($arguments:tt)+) => {
-        $crate::terminal::output::messages(&$crate::terminal::screen::Screen::line(format_args!($($arguments)+)))
+        $crate::terminal::output::messages(&$crate::terminal::screen::Screen::line(
+            format_args!($($arguments)+)
+        ))
     };
 }
 pub(crate) use message;

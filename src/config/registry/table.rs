@@ -5,7 +5,7 @@
 //!
 //! ```text
 //! [Transactions] no effect: transactions are not implemented
-//! transaction.max.timeout.ms = 900000 (int >=1 high) Maximum timeout that a producer can set for its transactions.
+//! transaction.max.timeout.ms = 900000 (int >=1 high) Maximum timeout of a transaction.
 //! ```
 //!
 //! To implement such a key, declare a field for it and delete its line, or move the line below a heading

@@ -17,7 +17,8 @@ keys! {
         /// `cleanup.policy` contains `compact`. A tiered topic is never compacted, even if the cluster's
         /// default changes to that.
         cleanup_compact: bool,
-            |values| values("cleanup.policy").includes("compact") && !bool::from(values("remote.storage.enable"));
+            |values| values("cleanup.policy").includes("compact")
+                && !bool::from(values("remote.storage.enable"));
         /// Compression of stored batches. producer: as the producer sent them.
         compression: CompressionType =
             "compression.type = producer (string uncompressed|zstd|lz4|snappy|gzip|producer \

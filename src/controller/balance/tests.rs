@@ -310,7 +310,11 @@ fn replicas_that_share_a_node_move_only_if_that_is_the_goal() {
 fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<PartitionAssignment>)> {
     (2..8_usize, 0..4_usize, 0..5_usize).prop_flat_map(|(brokers, racks, nodes)| {
         let parts = prop::collection::vec(
-            prop_oneof![8 => Just(BrokerPolicy::Takes), 1 => Just(BrokerPolicy::Keeps), 1 => Just(BrokerPolicy::Leaves)],
+            prop_oneof![
+                8 => Just(BrokerPolicy::Takes),
+                1 => Just(BrokerPolicy::Keeps),
+                1 => Just(BrokerPolicy::Leaves),
+            ],
             brokers,
         );
         let partition =
@@ -329,14 +333,15 @@ fn cluster() -> impl Strategy<Value = (Vec<Member>, Vec<PartitionAssignment>)> {
                 capacity_bytes: 0,
                 other_bytes: 0,
             });
-            let placed = (0..).zip(partitions).map(|(partition, (number, order, factor))| PartitionAssignment {
-                topic: topic(number),
-                partition,
-                replicas: order.into_iter().take(factor).map(BrokerId).collect(),
-                substitutes: Vec::new(),
-                is_moving: false,
-                size_bytes: 0,
-            });
+            let placed =
+                (0..).zip(partitions).map(|(partition, (number, order, factor))| PartitionAssignment {
+                    topic: topic(number),
+                    partition,
+                    replicas: order.into_iter().take(factor).map(BrokerId).collect(),
+                    substitutes: Vec::new(),
+                    is_moving: false,
+                    size_bytes: 0,
+                });
             (members.collect(), placed.collect())
         })
     })
@@ -351,7 +356,9 @@ proptest! {
     #![proptest_config(support::property(256))]
 
     #[test]
-    fn plan_keeps_replication_factor_and_uses_only_brokers_that_take_replicas((members, partitions) in cluster()) {
+    fn plan_keeps_replication_factor_and_uses_only_brokers_that_take_replicas(
+        (members, partitions) in cluster(),
+    ) {
         let plan = plan(&members, &partitions, Goal::Spread, usize::MAX);
         for (before, after) in partitions.iter().zip(applied(&partitions, &plan)) {
             prop_assert_eq!(before.replicas.len(), after.replicas.len());
@@ -360,7 +367,9 @@ proptest! {
                 let part = members.iter().find(|member| member.id == *id).unwrap().part;
                 prop_assert_eq!(part, BrokerPolicy::Takes);
             }
-            let leaves = |id: &BrokerId| members.iter().any(|it| it.id == *id && it.part == BrokerPolicy::Leaves);
+            let leaves = |id: &BrokerId| {
+                members.iter().any(|it| it.id == *id && it.part == BrokerPolicy::Leaves)
+            };
             let is_stuck = plan.stuck.contains(&(after.topic, after.partition));
             prop_assert_eq!(after.replicas.iter().any(leaves), is_stuck);
         }
@@ -377,23 +386,31 @@ proptest! {
     }
 
     #[test]
-    fn without_racks_partitions_spread_over_as_many_nodes_as_possible((mut members, partitions) in cluster()) {
-        members.iter_mut().for_each(|member| (member.location.rack, member.part) = (None, BrokerPolicy::Takes));
+    fn without_racks_partitions_spread_over_as_many_nodes_as_possible(
+        (mut members, partitions) in cluster(),
+    ) {
+        for member in &mut members {
+            (member.location.rack, member.part) = (None, BrokerPolicy::Takes);
+        }
         let nodes = |ids: &[BrokerId]| {
-            members.iter().filter(|it| ids.contains(&it.id)).map(|it| &it.location.node).collect::<BTreeSet<_>>().len()
+            let holders = members.iter().filter(|it| ids.contains(&it.id));
+            holders.map(|it| &it.location.node).collect::<BTreeSet<_>>().len()
         };
         let all = nodes(&members.iter().map(|member| member.id).collect::<Vec<_>>());
         for placed in applied(&partitions, &plan(&members, &partitions, Goal::Spread, usize::MAX)) {
             prop_assert_eq!(nodes(&placed.replicas), placed.replicas.len().min(all));
         }
-        for (before, after) in partitions.iter().zip(applied(&partitions, &plan(&members, &partitions, Goal::Even, usize::MAX))) {
+        let even = plan(&members, &partitions, Goal::Even, usize::MAX);
+        for (before, after) in partitions.iter().zip(applied(&partitions, &even)) {
             prop_assert!(nodes(&after.replicas) >= nodes(&before.replicas));
         }
     }
 
     #[test]
     fn without_racks_replicas_are_even_after_the_fewest_moves((mut members, partitions) in cluster()) {
-        members.iter_mut().for_each(|member| (member.location, member.part) = (Location::default(), BrokerPolicy::Takes));
+        for member in &mut members {
+            (member.location, member.part) = (Location::default(), BrokerPolicy::Takes);
+        }
         let plan = plan(&members, &partitions, Goal::Spread, usize::MAX);
         let held = |partitions: &[PartitionAssignment]| -> Vec<usize> {
             shares(&members, partitions).into_iter().map(|(replicas, _)| replicas).collect()
@@ -435,7 +452,9 @@ proptest! {
         }
         let held: Vec<usize> = shares(&members, &partitions).iter().map(|(replicas, _)| *replicas).collect();
         prop_assert_eq!(held.iter().sum::<usize>(), before);
-        let is_simple = members.iter().all(|member| member.location == Location::default() && member.part == BrokerPolicy::Takes);
+        let is_simple = members
+            .iter()
+            .all(|member| member.location == Location::default() && member.part == BrokerPolicy::Takes);
         if is_simple {
             prop_assert!(held.iter().max().unwrap() - held.iter().min().unwrap() <= 1, "{:?}", held);
         }

@@ -16,6 +16,9 @@ use crate::keys::{AclsValue, ClusterValue, ConfigValue, Key, Record};
 use crate::tiers;
 use crate::txn::{Guard, GuardedTxn};
 
+/// The dynamic configuration of an entity: its values by key.
+type Entries = BTreeMap<String, String>;
+
 impl Metadata {
     /// Replaces the dynamic configuration of `entity` with the result of `change` on the current one. After a
     /// conflict with another writer, `change` is called again. A topic must exist; other entities need not.
@@ -24,7 +27,7 @@ impl Metadata {
     pub async fn alter_config<E: From<MetadataError> + Send + 'static>(
         &self,
         entity: ConfigEntity,
-        mut change: impl FnMut(&BTreeMap<String, String>) -> Result<BTreeMap<String, String>, E> + Send + 'static,
+        mut change: impl FnMut(&Entries) -> Result<Entries, E> + Send + 'static,
     ) -> Result<i64, E> {
         let key = Key::Config(entity.clone());
         self.change(key.clone(), move |now| {

@@ -1,9 +1,14 @@
 use super::*;
 use crate::kraft::{BROKER, TOPIC};
 
-const CLUSTER: &str = r#"/cluster/id {"version":"1","id":"shop"}
-/brokers/topics/t {"version":1,"partitions":{"0":[1,2],"1":[2,1]}}
-/brokers/topics/t/partitions/0/state {"controller_epoch":3,"leader":-1,"version":1,"leader_epoch":7,"isr":[2]}"#;
+const CLUSTER: &str = concat!(
+    r#"/cluster/id {"version":"1","id":"shop"}"#,
+    "\n",
+    r#"/brokers/topics/t {"version":1,"partitions":{"0":[1,2],"1":[2,1]}}"#,
+    "\n",
+    r#"/brokers/topics/t/partitions/0/state "#,
+    r#"{"controller_epoch":3,"leader":-1,"version":1,"leader_epoch":7,"isr":[2]}"#,
+);
 
 /// Reads [`CLUSTER`] and more lines, each a path and its data.
 fn with(lines: &str) -> Result<ZooKeeperCluster, Refusal> {
@@ -51,8 +56,11 @@ fn unfinished_work_and_damage_are_refused_by_name() {
 
 #[test]
 fn names_of_users_and_clients_are_decoded() {
-    let lines = r#"/config/users/CN%3Da%20b {"config":{"SCRAM-SHA-512":"salt=YQ==,stored_key=Yg==,server_key=Yw==,iterations=4096"}}
-        /config/users/<default>/clients/a%2Fb {"config":{"producer_byte_rate":"1.0E7"}}"#;
+    let lines = concat!(
+        r#"/config/users/CN%3Da%20b {"config":{"SCRAM-SHA-512":"#,
+        r#""salt=YQ==,stored_key=Yg==,server_key=Yw==,iterations=4096"}}
+        /config/users/<default>/clients/a%2Fb {"config":{"producer_byte_rate":"1.0E7"}}"#,
+    );
     let metadata = with(lines).unwrap().metadata;
     assert_eq!(metadata.users[&("CN=a b".to_owned(), 2)].stored_key, "b");
     let entity = vec![("client-id".to_owned(), Some("a/b".to_owned())), ("user".to_owned(), None)];

@@ -76,7 +76,8 @@ fn report_offsets(scrape: &mut Scrape<'_>, numbers: &GroupMetrics) {
         /// Records that a group has not consumed yet (kafka_consumergroup_lag)
         gauge ketcd_group_lag each each(Committed::lag);
         /// The lag of a group in all its partitions, also those that are not reported one by one
-        gauge ketcd_group_total_lag each numbers.lags.iter().map(|(group, lag)| ([("group", &**group)], *lag as f64));
+        gauge ketcd_group_total_lag each
+            numbers.lags.iter().map(|(group, lag)| ([("group", &**group)], *lag as f64));
         /// Log end offset of the partitions that a group reads
         gauge ketcd_group_end_offset each each(|one| Some(one.range?.end));
         /// Log start offset of the partitions that a group reads

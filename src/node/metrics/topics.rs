@@ -119,7 +119,9 @@ fn report_led(scrape: &mut Scrape<'_>, broker: &Broker, held: &[LabelledPartitio
             states(&|state| state.leader.map_or(-1.0, |leader| f64::from(leader.id.get())));
         /// 1 if the first replica leads
         gauge kafka_topic_partition_leader_is_preferred each
-            states(&|state| u8::from(state.leader.map(|one| one.id) == state.replicas.first().copied()).into());
+            states(&|state| {
+                u8::from(state.leader.map(|one| one.id) == state.replicas.first().copied()).into()
+            });
         /// Replicas
         gauge kafka_topic_partition_replicas each states(&|state| state.replicas.len() as f64);
         /// Replicas in sync

@@ -151,7 +151,9 @@ macro_rules! kind {
     (bytes) => { $crate::codec::fields::Kind::Bytes };
     (($message:ident)) => { <$message as $crate::codec::message::Wire>::KIND };
     ([$element:tt]) => { $crate::codec::fields::kind!($element).array() };
-    ({ $($fields:tt)* }) => { $crate::codec::fields::Kind::Struct($crate::codec::fields::fields!($($fields)*)) };
+    ({ $($fields:tt)* }) => {
+        $crate::codec::fields::Kind::Struct($crate::codec::fields::fields!($($fields)*))
+    };
 }
 
 pub use versions;

@@ -92,7 +92,10 @@ pub enum BatchError {
 
 /// Declares the header: each field with its position.
 macro_rules! header {
-    ($(#[$about:meta])* pub struct $name:ident { $($(#[$about_field:meta])* $at:literal $field:ident: $type:ty,)* }) => {
+    (
+        $(#[$about:meta])*
+        pub struct $name:ident { $($(#[$about_field:meta])* $at:literal $field:ident: $type:ty,)* }
+    ) => {
         $(#[$about])*
         #[derive(Debug, Clone, Copy, PartialEq, Eq)]
         pub struct $name {

@@ -193,7 +193,10 @@ proptest! {
     #![proptest_config(support::property(256))]
 
     #[test]
-    fn header_parser_never_panics(bytes in proptest::collection::vec(any::<u8>(), 0..200), magic in any::<bool>()) {
+    fn header_parser_never_panics(
+        bytes in proptest::collection::vec(any::<u8>(), 0..200),
+        magic in any::<bool>(),
+    ) {
         let mut bytes = bytes;
         if magic && bytes.len() > 16 {
             bytes[16] = 2;

@@ -29,7 +29,10 @@ proptest! {
     #![proptest_config(support::property(32))]
 
     #[test]
-    fn data_survives_compression_with_every_codec(noise in proptest::collection::vec(any::<u8>(), 0..5000), repeat in 1usize..40) {
+    fn data_survives_compression_with_every_codec(
+        noise in proptest::collection::vec(any::<u8>(), 0..5000),
+        repeat in 1usize..40,
+    ) {
         let data = noise.repeat(repeat);
         for codec in Codec::ALL {
             let compressed = compress(codec, None, &data);
@@ -39,7 +42,11 @@ proptest! {
     }
 
     #[test]
-    fn random_and_truncated_streams_never_panic(noise in proptest::collection::vec(any::<u8>(), 0..400), cut in any::<prop::sample::Index>(), flip in any::<prop::sample::Index>()) {
+    fn random_and_truncated_streams_never_panic(
+        noise in proptest::collection::vec(any::<u8>(), 0..400),
+        cut in any::<prop::sample::Index>(),
+        flip in any::<prop::sample::Index>(),
+    ) {
         for codec in Codec::ALL {
             let _ = decompress(codec, &noise, MIB);
             let mut compressed = compress(codec, None, &noise);

@@ -103,8 +103,11 @@ prop_compose! {
             high_watermark: offsets.0,
             last_stable_offset: offsets.1,
             log_start_offset: offsets.2,
-            aborted_transactions: aborted.map(|all| all.into_iter()
-                .map(|(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset }).collect()),
+            aborted_transactions: aborted.map(|all| {
+                all.into_iter()
+                    .map(|(producer_id, first_offset)| AbortedTransaction { producer_id, first_offset })
+                    .collect()
+            }),
             preferred_read_replica: preferred,
             diverging_epoch: EpochEndOffset { epoch: diverging.0, end_offset: diverging.1 },
             current_leader: CurrentLeader { leader_id: leader.0, leader_epoch: leader.1 },
@@ -115,13 +118,22 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn topic()(name in text(), id in any::<u128>(), partitions in proptest::collection::vec(partition(), 0..4)) -> FetchedTopic {
+    fn topic()(
+        name in text(),
+        id in any::<u128>(),
+        partitions in proptest::collection::vec(partition(), 0..4),
+    ) -> FetchedTopic {
         FetchedTopic { name, id: Uuid::from_u128(id), partitions }
     }
 }
 
 prop_compose! {
-    fn endpoint()(node_id in any::<i32>(), host in text(), port in any::<i32>(), rack in proptest::option::of(text())) -> NodeEndpoint {
+    fn endpoint()(
+        node_id in any::<i32>(),
+        host in text(),
+        port in any::<i32>(),
+        rack in proptest::option::of(text()),
+    ) -> NodeEndpoint {
         NodeEndpoint { node_id, host, port, rack }
     }
 }
@@ -129,7 +141,8 @@ prop_compose! {
 prop_compose! {
     fn response()(
         throttle_time_ms in any::<i32>(), error in error(), session_id in any::<i32>(),
-        topics in proptest::collection::vec(topic(), 0..4), node_endpoints in proptest::collection::vec(endpoint(), 0..3),
+        topics in proptest::collection::vec(topic(), 0..4),
+        node_endpoints in proptest::collection::vec(endpoint(), 0..3),
     ) -> FetchResponse {
         FetchResponse { throttle_time_ms, error, session_id, topics, node_endpoints }
     }
@@ -161,7 +174,10 @@ proptest! {
 
     #[test]
     fn decoder_never_panics_on_damaged_responses(
-        response in response(), version in 4i16..=18, cut in any::<prop::sample::Index>(), byte in any::<u8>(),
+        response in response(),
+        version in 4i16..=18,
+        cut in any::<prop::sample::Index>(),
+        byte in any::<u8>(),
     ) {
         let whole = response.encode(version).concat();
         let at = cut.index(whole.len());

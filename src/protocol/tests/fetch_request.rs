@@ -17,7 +17,8 @@ fn text() -> impl Strategy<Value = StrBytes> {
 
 prop_compose! {
     fn partition()(
-        index in any::<i32>(), epochs in (any::<i32>(), any::<i32>()), offsets in (any::<i64>(), any::<i64>()),
+        index in any::<i32>(), epochs in (any::<i32>(), any::<i32>()),
+        offsets in (any::<i64>(), any::<i64>()),
         max_bytes in any::<i32>(), directory in prop_oneof![Just(0u128), any::<u128>()],
         high_watermark in prop_oneof![Just(i64::MAX), any::<i64>()],
     ) -> FetchPartition {
@@ -36,13 +37,21 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn topic()(name in text(), id in any::<u128>(), partitions in prop::collection::vec(partition(), 0..4)) -> FetchTopic {
+    fn topic()(
+        name in text(),
+        id in any::<u128>(),
+        partitions in prop::collection::vec(partition(), 0..4),
+    ) -> FetchTopic {
         FetchTopic { name, id: Uuid::from_u128(id), partitions: partitions.into() }
     }
 }
 
 prop_compose! {
-    fn forgotten()(name in text(), id in any::<u128>(), partitions in prop::collection::vec(any::<i32>(), 0..4)) -> ForgottenTopic {
+    fn forgotten()(
+        name in text(),
+        id in any::<u128>(),
+        partitions in prop::collection::vec(any::<i32>(), 0..4),
+    ) -> ForgottenTopic {
         ForgottenTopic { name, id: Uuid::from_u128(id), partitions }
     }
 }
@@ -51,7 +60,8 @@ prop_compose! {
     fn request()(
         cluster_id in prop::option::of(text()), replica in prop_oneof![Just((-1, -1)), any::<(i32, i64)>()],
         limits in any::<(i32, i32, i32, i8)>(), session in any::<(i32, i32)>(),
-        topics in prop::collection::vec(topic(), 0..4), forgotten_topics in prop::collection::vec(forgotten(), 0..3),
+        topics in prop::collection::vec(topic(), 0..4),
+        forgotten_topics in prop::collection::vec(forgotten(), 0..3),
         rack_id in text(),
     ) -> FetchRequest {
         FetchRequest {

@@ -83,13 +83,22 @@ prop_compose! {
 }
 
 prop_compose! {
-    fn topic()(name in text(), id in any::<u128>(), partitions in proptest::collection::vec(partition(), 0..4)) -> TopicResponse {
+    fn topic()(
+        name in text(),
+        id in any::<u128>(),
+        partitions in proptest::collection::vec(partition(), 0..4),
+    ) -> TopicResponse {
         TopicResponse { name, id: Uuid::from_u128(id), partitions }
     }
 }
 
 prop_compose! {
-    fn endpoint()(node_id in any::<i32>(), host in text(), port in any::<i32>(), rack in proptest::option::of(text())) -> NodeEndpoint {
+    fn endpoint()(
+        node_id in any::<i32>(),
+        host in text(),
+        port in any::<i32>(),
+        rack in proptest::option::of(text()),
+    ) -> NodeEndpoint {
         NodeEndpoint { node_id, host, port, rack }
     }
 }
@@ -122,7 +131,10 @@ proptest! {
     }
 
     #[test]
-    fn request_decoder_never_panics(noise in proptest::collection::vec(any::<u8>(), 0..300), version in 3i16..14) {
+    fn request_decoder_never_panics(
+        noise in proptest::collection::vec(any::<u8>(), 0..300),
+        version in 3i16..14,
+    ) {
         let _ = ProduceRequest::decode(&Bytes::from(noise), version);
     }
 }

@@ -95,7 +95,11 @@ proptest! {
     }
 
     #[test]
-    fn walk_never_panics_or_reads_too_much_after_one_changed_byte(records in records(), at in any::<prop::sample::Index>(), byte in any::<u8>()) {
+    fn walk_never_panics_or_reads_too_much_after_one_changed_byte(
+        records in records(),
+        at in any::<prop::sample::Index>(),
+        byte in any::<u8>(),
+    ) {
         let mut bad = section(&build(Codec::None, &records)).to_vec();
         let at = at.index(bad.len());
         bad[at] = byte;

@@ -85,7 +85,11 @@ mod tests {
 
     #[test]
     fn word_is_found_where_json_escapes_it() {
-        let json = br#"{"city": "Z\u00FCrich", "url": "a\/b", "key": "\ud83d\udd11", "inner": "\"K\\u00f6ln\"", "odd": "\ud83d"}"#;
+        let json = concat!(
+            r#"{"city": "Z\u00FCrich", "url": "a\/b", "key": "\ud83d\udd11", "#,
+            r#""inner": "\"K\\u00f6ln\"", "odd": "\ud83d"}"#,
+        )
+        .as_bytes();
         for word in ["zürich", r#""city": "Zür"#, "a/b", "🔑", "Köln", r"\u00fc"] {
             assert!(Word::new(word, false).unwrap().is_in(json), "{word}");
         }

@@ -38,7 +38,8 @@ async fn missing_subject_is_told_from_a_registry_that_does_not_work() {
 #[tokio::test]
 async fn avro_field_that_is_left_out_gets_its_default() {
     let schema = r#"{"type": "record", "name": "R", "fields": [{"name": "id", "type": "int"},
-        {"name": "note", "type": ["null", "string"], "default": null}, {"name": "raw", "type": "bytes", "default": "\u00ff"}]}"#;
+        {"name": "note", "type": ["null", "string"], "default": null},
+        {"name": "raw", "type": "bytes", "default": "\u00ff"}]}"#;
     assert_eq!(encoded("AVRO", schema, r#"{"id": 1}"#).await.unwrap(), [2, 0, 2, 255]);
     assert_refused(read_back("AVRO", schema, "{}").await, "id: the field is missing");
     assert_refused(read_back("AVRO", schema, r#"{"id": 1, "not": "a"}"#).await, "R has no field \"not\"");
@@ -94,9 +95,11 @@ async fn avro_union_takes_the_type_that_fits_best_or_is_named() {
 
 #[tokio::test]
 async fn protobuf_reads_what_it_shows() {
-    let schema = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; import 'google/protobuf/any.proto';
+    let schema = "syntax = 'proto3'; import 'google/protobuf/timestamp.proto'; \
+        import 'google/protobuf/any.proto';
         import 'confluent/type/decimal.proto'; enum E { A = 0; B = 1; } message N { int32 n = 1; }
-        message M { uint64 id = 1; repeated E e = 2; map<int32, bytes> m = 3; google.protobuf.Timestamp at = 4;
+        message M { uint64 id = 1; repeated E e = 2; map<int32, bytes> m = 3; \
+                    google.protobuf.Timestamp at = 4;
                     google.protobuf.Any any = 5; confluent.type.Decimal sum = 6; oneof o \
          { double x = 7; bool y = 8; } }";
     let json = concat!(
@@ -126,7 +129,9 @@ async fn protobuf_message_is_named_if_several_fit() {
 async fn json_is_checked_with_its_schema() {
     let schema = json!({
         "type": "object", "required": ["id"], "additionalProperties": false,
-        "properties": { "id": { "type": "integer", "minimum": 1 }, "tags": { "items": { "$ref": "#/$defs/tag" } } },
+        "properties": {
+            "id": { "type": "integer", "minimum": 1 }, "tags": { "items": { "$ref": "#/$defs/tag" } },
+        },
         "$defs": { "tag": { "oneOf": [{ "enum": [null] }, { "type": "string", "pattern": "^a" }] } },
     });
     let written = encoded("JSON", &schema, r#"{"tags": [null, "ab"], "id": 1}"#).await;

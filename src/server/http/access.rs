@@ -159,7 +159,9 @@ impl Sockets {
         let Some(on_ipv6) = &self.on_ipv6 else { return self.listener.accept().await };
         tokio::select! {
             accepted = self.listener.accept() => accepted,
-            accepted = on_ipv6.accept() => accepted.map(|(socket, client)| (socket, loopback::as_ipv4(client))),
+            accepted = on_ipv6.accept() => {
+                accepted.map(|(socket, client)| (socket, loopback::as_ipv4(client)))
+            }
         }
     }
 }

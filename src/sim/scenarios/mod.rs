@@ -80,7 +80,10 @@ fn changes_partition(event: &Event, node: i32) -> bool {
         Request::Txn(txn) | Request::AsController { txn, .. } => txn,
         _ => return false,
     };
-    let partition = |operation: &Operation| matches!(operation, Operation::Put { key, .. } if matches!(keys().parse(key), Ok(Key::Partition(..))));
+    let partition = |operation: &Operation| match operation {
+        Operation::Put { key, .. } => matches!(keys().parse(key), Ok(Key::Partition(..))),
+        _ => false,
+    };
     *from == BrokerId(node) && txn.operations.iter().any(partition)
 }
 

@@ -60,12 +60,18 @@ pub fn batch_of_lines(codec: Codec, records: u64) -> Bytes {
         // Numbers without a pattern, the same in every run.
         let noise = (i + 1).wrapping_mul(0x9e37_79b9_7f4a_7c15);
         let line = format!(
-            r#"{{"time":{},"host":"web-{}.example.org","method":"GET","path":"/articles/{:x}/comments","status":{},"bytes":{},"agent":"Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0","request_id":"{noise:016x}"}}"#,
+            concat!(
+                r#"{{"time":{},"host":"web-{}.example.org","method":"GET","path":"/articles/{:x}/comments","#,
+                r#""status":{},"bytes":{},"#,
+                r#""agent":"Mozilla/5.0 (X11; Linux x86_64; rv:140.0) Gecko/20100101 Firefox/140.0","#,
+                r#""request_id":"{:016x}"}}"#,
+            ),
             timestamp + i.cast_signed(),
             noise % 13,
             noise >> 40,
             if noise.is_multiple_of(5) { 404 } else { 200 },
             noise % 50_000,
+            noise,
         );
         let value = format!("{line:<250}");
         builder

@@ -90,8 +90,7 @@ async fn rejected_and_exhausted_records_get_kafkas_headers_and_a_large_one_loses
 }
 
 #[tokio::test]
-async fn record_waits_without_a_member_through_a_restart_and_its_deletion_for_a_topic_that_allows_dead_letters()
- {
+async fn record_waits_without_a_member_through_restart_and_deletion_for_a_topic_that_allows_dead_letters() {
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &[]).await;
     let (mut peer, name) = queue(&broker.address, &["deleted", "kept", "accepted"]).await;

@@ -69,7 +69,10 @@ fn consumed_records_equal_produced_records_with_every_codec() {
         let produced = broker.run_with(&sent, "k:v\n:only value\nonly key:\n").json();
         assert_eq!(
             produced,
-            json!({"topic": topic, "records": 3, "partitions": [{"partition": 0, "records": 3, "first_offset": 0, "last_offset": 2}]})
+            json!({
+                "topic": topic, "records": 3,
+                "partitions": [{"partition": 0, "records": 3, "first_offset": 0, "last_offset": 2}],
+            })
         );
         let read = broker.run(&["topic", "consume", topic, "--from", "start", "-e", "-o", "json"]).ok();
         let read = lines(&read);

@@ -61,7 +61,9 @@ fn json_dump_has_one_document_per_line() {
     assert_eq!(documents[3]["crc_valid"], true);
     assert_eq!(
         documents[5],
-        serde_json::json!({"offset": 3, "timestamp": 1000, "key": "k", "value": "two", "headers": [["h", null]]})
+        serde_json::json!({
+            "offset": 3, "timestamp": 1000, "key": "k", "value": "two", "headers": [["h", null]],
+        })
     );
 }
 

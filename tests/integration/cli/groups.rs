@@ -56,7 +56,12 @@ fn seek_commits_and_moves_offsets_and_delete_removes_them() {
     let planned = seek(&["--topic", topic, "--to-offset", "3", "--dry-run", "-o", "json"]);
     assert!(planned.stderr.contains("nothing was changed"), "{planned:?}");
     let rows = |before: [Option<i64>; 2], after: [i64; 2]| {
-        let row = |partition: usize| json!({"topic": topic, "partition": partition, "before": before[partition], "after": after[partition], "start": 0, "end": 5});
+        let row = |partition: usize| {
+            json!({
+                "topic": topic, "partition": partition, "before": before[partition],
+                "after": after[partition], "start": 0, "end": 5,
+            })
+        };
         json!([row(0), row(1)])
     };
     assert_eq!(planned.json(), rows([None; 2], [3; 2]));
@@ -130,7 +135,10 @@ fn active_classic_group_is_described_and_not_changed() {
         let lag = broker.run(&["group", "lag", group, "-o", "json"]).json();
         assert_eq!(
             lag[0]["partitions"],
-            json!([{"topic": topic, "partition": 1, "committed": null, "end": 5, "lag": null, "member": member, "client": "tests", "host": "127.0.0.1", "behind_ms": null}])
+            json!([{
+                "topic": topic, "partition": 1, "committed": null, "end": 5, "lag": null, "member": member,
+                "client": "tests", "host": "127.0.0.1", "behind_ms": null,
+            }])
         );
         for refused in [
             &["group", "seek", group, "--topic", topic, "--to-earliest", "--yes"][..],

@@ -25,7 +25,11 @@ crate::on_every_server!(
 fn topic_puts(n: usize) -> [TxnOp; 2] {
     let id = TopicId::new(random::uuid()).unwrap();
     let value = format!(
-        r#"{{"v":1,"name":"topic-{n}","created_ms":1,"assignment":[[1],[1],[1]],"epochs":[{{"from":0,"brokers":[{{"id":1,"epoch":1}}]}}]}}"#
+        concat!(
+            r#"{{"v":1,"name":"topic-{}","created_ms":1,"assignment":[[1],[1],[1]],"#,
+            r#""epochs":[{{"from":0,"brokers":[{{"id":1,"epoch":1}}]}}]}}"#,
+        ),
+        n
     );
     [
         TxnOp::put(format!("/ketcd/test/topics/name/topic-{n}"), format!(r#"{{"v":1,"id":"{id}"}}"#), None),

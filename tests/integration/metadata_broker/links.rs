@@ -72,7 +72,9 @@ async fn session_holds_and_changes_work_while_etcd_is_slow(server: &mut Server) 
         };
         tokio::select! {
             () = work => {}
-            () = broker.until("fencing", Metadata::is_fenced) => panic!("fenced with a delay of {delay_ms} ms"),
+            () = broker.until("fencing", Metadata::is_fenced) => {
+                panic!("fenced with a delay of {delay_ms} ms")
+            }
         }
     };
     join_all([

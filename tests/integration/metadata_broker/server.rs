@@ -21,7 +21,14 @@ pub const LONG_TTL: Duration = Duration::from_secs(600);
 #[macro_export]
 macro_rules! on_every_server {
     ($($case:ident),+ $(,)?) => {
-        mod embedded { $(#[test] fn $case() { $crate::metadata_broker::server::run(harness::store::Kind::Embedded, super::$case); })+ }
+        mod embedded {
+            $(
+                #[test]
+                fn $case() {
+                    $crate::metadata_broker::server::run(harness::store::Kind::Embedded, super::$case);
+                }
+            )+
+        }
         $crate::on_real_servers!($($case),+);
     };
 }
@@ -30,8 +37,22 @@ macro_rules! on_every_server {
 #[macro_export]
 macro_rules! on_real_servers {
     ($($case:ident),+ $(,)?) => {
-        mod etcd_3_4 { $(#[test] fn $case() { $crate::metadata_broker::server::run(harness::store::Kind::Debian, super::$case); })+ }
-        mod etcd_3_7 { $(#[test] fn $case() { $crate::metadata_broker::server::run(harness::store::Kind::Current, super::$case); })+ }
+        mod etcd_3_4 {
+            $(
+                #[test]
+                fn $case() {
+                    $crate::metadata_broker::server::run(harness::store::Kind::Debian, super::$case);
+                }
+            )+
+        }
+        mod etcd_3_7 {
+            $(
+                #[test]
+                fn $case() {
+                    $crate::metadata_broker::server::run(harness::store::Kind::Current, super::$case);
+                }
+            )+
+        }
     };
 }
 

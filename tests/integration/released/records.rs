@@ -36,8 +36,11 @@ fn records_of_batch(number: usize) -> [Value; 3] {
     let codec = CODECS[number].0;
     let number = i64::try_from(number).unwrap();
     let record = |index: i64, key: Value, value: Value, headers: Value| {
-        json!({"topic": "records", "partition": 0, "offset": 3 * number + index, "timestamp": FIRST_TIMESTAMP + number * HOUR_MS + index,
-            "timestamp_type": "CreateTime", "key": key, "value": value, "headers": headers})
+        json!({
+            "topic": "records", "partition": 0, "offset": 3 * number + index,
+            "timestamp": FIRST_TIMESTAMP + number * HOUR_MS + index, "timestamp_type": "CreateTime",
+            "key": key, "value": value, "headers": headers,
+        })
     };
     let headers = json!([{"key": "codec", "value": codec}, {"key": "codec", "value": "repeated"}]);
     [

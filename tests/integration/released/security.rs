@@ -53,8 +53,14 @@ fn users_acls_and_quotas_are_listed() {
             json!([{"user": "alice", "mechanisms": mechanisms}, {"user": "bob", "mechanisms": mechanisms}]);
         assert_eq!(run(&broker, "user list -o json").json(), users);
         let acls = json!([
-            {"principal": "User:bob", "permission": "deny", "operation": "all", "resource": "topic", "name": "events", "pattern": "literal", "host": "*"},
-            {"principal": "User:*", "permission": "allow", "operation": "read", "resource": "topic", "name": "even", "pattern": "prefixed", "host": "*"},
+            {
+                "principal": "User:bob", "permission": "deny", "operation": "all", "resource": "topic",
+                "name": "events", "pattern": "literal", "host": "*",
+            },
+            {
+                "principal": "User:*", "permission": "allow", "operation": "read", "resource": "topic",
+                "name": "even", "pattern": "prefixed", "host": "*",
+            },
         ]);
         let mut listed = run(&broker, "acl list -o json").json();
         listed.as_array_mut().unwrap().sort_by_key(|acl| acl["operation"].to_string());

@@ -179,7 +179,10 @@ fn topic_is_copied_without_loss(server: &Server) {
     let headers = json!([{"key": "h", "value": null}, {"key": "h", "value": {"base64": "/w=="}}]);
     let now = now_ms();
     let records = [
-        json!({"partition": 0, "timestamp": now - 7_200_000, "key": {"base64": "/gA="}, "value": null, "headers": headers}),
+        json!({
+            "partition": 0, "timestamp": now - 7_200_000, "key": {"base64": "/gA="}, "value": null,
+            "headers": headers,
+        }),
         json!({"partition": 0, "timestamp": now - 7_300_000, "key": null, "value": "", "headers": []}),
         json!({"partition": 1, "timestamp": now, "key": "", "value": "two\nlines \u{0} é", "headers": []}),
     ];

@@ -55,11 +55,17 @@ impl FileCopy {
     }
 
     fn source(&self) -> Value {
-        json!({"connector.class": "FileStreamSource", "tasks.max": "1", "file": self.file("from"), "topic": self.topic})
+        json!({
+            "connector.class": "FileStreamSource", "tasks.max": "1", "file": self.file("from"),
+            "topic": self.topic,
+        })
     }
 
     fn sink(&self) -> Value {
-        json!({"connector.class": "FileStreamSink", "tasks.max": "1", "file": self.file("to"), "topics": self.topic})
+        json!({
+            "connector.class": "FileStreamSink", "tasks.max": "1", "file": self.file("to"),
+            "topics": self.topic,
+        })
     }
 
     /// Appends lines to the source file.

@@ -66,7 +66,9 @@ impl Tools {
         let name = if tool.contains('.') { tool.to_owned() } else { format!("{TOOLS}{tool}") };
         let bootstrap = self.bootstrap.as_str();
         let arguments: Vec<&str> = arguments.iter().map(|a| if *a == "@" { bootstrap } else { a }).collect();
-        let command = json!({"do": "run", "tool": name, "arguments": arguments, "input": input, "only_stdout": only_stdout});
+        let command = json!({
+            "do": "run", "tool": name, "arguments": arguments, "input": input, "only_stdout": only_stdout,
+        });
         let response = ask(&command);
         (
             response["status"].as_i64().expect("a status"),

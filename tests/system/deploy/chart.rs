@@ -42,7 +42,10 @@ fn inline_configuration(objects: &mut Vec<Value>) {
             if object["kind"] == "CronJob" { "/spec/jobTemplate/spec/template" } else { "/spec/template" };
         let Some(container) = object.pointer_mut(&format!("{pod}/spec/containers/0")) else { continue };
         if container.as_object_mut().unwrap().remove("envFrom").is_some() {
-            let variable = |(name, value): (&String, &Value)| json!({"name": name, "value": value.as_str().unwrap().replace('$', "$$")});
+            let variable = |(name, value): (&String, &Value)| {
+                let value = value.as_str().unwrap().replace('$', "$$");
+                json!({"name": name, "value": value})
+            };
             container["env"].as_array_mut().unwrap().extend(data.as_object().unwrap().iter().map(variable));
         }
     }

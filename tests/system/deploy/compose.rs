@@ -20,7 +20,9 @@ up() {
 }
 pid() { cat "/tmp/$1"; }
 etcd_of() { grep -l "^PPid:.$(pid "$1")$" /proc/[0-9]*/status | cut -d / -f 3; }
-members_of() { bash -c "exec 3<>/dev/tcp/kafka$1/9393 && printf 'GET /members HTTP/1.0\r\n\r\n' >&3 && cat <&3"; }
+members_of() {
+    bash -c "exec 3<>/dev/tcp/kafka$1/9393 && printf 'GET /members HTTP/1.0\r\n\r\n' >&3 && cat <&3"
+}
 stop() { kill $(pid "$1") && wait $(pid "$1"); }
 crash() { kill -KILL $(pid "$1") $(etcd_of "$1"); wait $(pid "$1"); test $? = 137; }
 healthy() { until ketcd cluster health -b "kafka$1" >/dev/null 2>&1; do sleep 0.5; done; }
@@ -246,8 +248,11 @@ fn broker_and_tools_log_in_by_the_jaas_file_of_kafka_opts() {
         KAFKA_SASL_MECHANISM_INTER_BROKER_PROTOCOL=PLAIN \
         KAFKA_ADVERTISED_LISTENERS=SASL_PLAINTEXT://localhost:9092";
     let Some(mut services) = start(variables) else { return };
-    services.ok(r#"echo 'KafkaServer { PlainLoginModule required username=app password=one user_app = "one"; }; // the broker
-        KafkaClient { PlainLoginModule required username=app password=one; };' >/jaas"#);
+    services.ok(concat!(
+        "echo 'KafkaServer { PlainLoginModule required username=app password=one ",
+        r#"user_app = "one"; }; // the broker
+        KafkaClient { PlainLoginModule required username=app password=one; };' >/jaas"#,
+    ));
     services.ok(
         r"printf 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN' >client; /etc/kafka/docker/run &",
     );
@@ -383,7 +388,10 @@ fn password_of_bitnami_follows_its_variable_also_beside_a_file() {
     services.ok("echo listeners=SASL_PLAINTEXT://:9092 >file");
     for password in ["old", "new"] {
         services.ok(&format!("KAFKA_CLIENT_PASSWORDS={password} kafka-server-start file &"));
-        services.ok(&format!(r"printf 'security.protocol=SASL_PLAINTEXT\nsasl.mechanism=PLAIN\nsasl.username=a\nsasl.password={password}' >client"));
+        services.ok(&format!(
+            "printf 'security.protocol=SASL_PLAINTEXT\\nsasl.mechanism=PLAIN\\n\
+             sasl.username=a\\nsasl.password={password}' >client"
+        ));
         services
             .ok("kafka-topics --list --bootstrap-server :9092 --command-config client && kill $! && wait $!");
     }

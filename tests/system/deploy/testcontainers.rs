@@ -22,8 +22,11 @@ const ADVERTISE: &str =
     "export KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:9093,BROKER://$(hostname -i):9092";
 const START_ZOOKEEPER: &str =
     "echo clientPort=2181 >zookeeper.properties\nzookeeper-server-start zookeeper.properties &";
-const FORMAT: &str = r#"sed -i /KAFKA_ZOOKEEPER_CONNECT/d /etc/confluent/docker/configure
-echo 'kafka-storage format --ignore-formatted -t "$(kafka-storage random-uuid)" -c /etc/kafka/kafka.properties' >>/etc/confluent/docker/configure"#;
+const FORMAT: &str = concat!(
+    "sed -i /KAFKA_ZOOKEEPER_CONNECT/d /etc/confluent/docker/configure\n",
+    r#"echo 'kafka-storage format --ignore-formatted -t "$(kafka-storage random-uuid)" "#,
+    "-c /etc/kafka/kafka.properties' >>/etc/confluent/docker/configure",
+);
 const NO_CHECKS: &str = "echo '' >/etc/confluent/docker/ensure";
 const READ_CONFIG: &str = ". /etc/confluent/docker/bash-config";
 const STEPS: &str = "/etc/confluent/docker/configure\n/etc/confluent/docker/launch";
@@ -75,7 +78,10 @@ fn node_starts_cp_kafka_and_finds_the_port_of_zookeeper_open() {
         ("", ID_STARTED),
         ("until nc.openbsd -z localhost 2181; do sleep 0.1; done; echo port is open", "port is open"),
         (
-            r"! printf 'GET / HTTP/1.0\r\n\r\n' | nc.openbsd localhost 2181 | grep HTTP && echo no web UI || exit",
+            concat!(
+                r"! printf 'GET / HTTP/1.0\r\n\r\n' | nc.openbsd localhost 2181 | grep HTTP ",
+                "&& echo no web UI || exit",
+            ),
             "no web UI",
         ),
     ];
@@ -123,8 +129,11 @@ fn node_adds_a_listener_with_sasl_ssl_and_its_user_with_and_without_zookeeper() 
         &[("", ID_STARTED), (add_user, ""), (&produce, "it is secure")],
     );
 
-    let format = r#"echo 'kafka-storage format --ignore-formatted -t "4L6g3nShT-eMCtK--X86sw" -c /etc/kafka/kafka.properties \
-        --add-scram "SCRAM-SHA-512=[name=app-user,password=app-secret]"' >>/etc/confluent/docker/configure"#;
+    let format = concat!(
+        r#"echo 'kafka-storage format --ignore-formatted -t "4L6g3nShT-eMCtK--X86sw" "#,
+        r#"-c /etc/kafka/kafka.properties \
+        --add-scram "SCRAM-SHA-512=[name=app-user,password=app-secret]"' >>/etc/confluent/docker/configure"#,
+    );
     let controller = format!("{SECURE_LISTENERS},CONTROLLER://0.0.0.0:9094 {map},CONTROLLER:PLAINTEXT");
     let steps = [("", RUNNING), (&*produce, "it is secure")];
     assert_serves("bash", &[KRAFT, SASL_SSL, &controller], &[&advertise, format, RUN_CONFLUENT], &steps);

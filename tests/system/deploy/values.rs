@@ -216,7 +216,9 @@ fn change_of_the_brokers_reaches_no_member_of_etcd() {
 #[test]
 fn each_listener_has_services_of_its_own() {
     let values = "listeners: [{name: a, port: 9092, type: internal}, {name: b, port: 9093, type: internal}, \
-        {name: c, port: 9094, type: loadbalancer, configuration: {advertisedHostTemplate: '{ordinal}.example.com', loadBalancerSourceRanges: [192.0.2.0/24]}}]";
+        {name: c, port: 9094, type: loadbalancer, \
+        configuration: {advertisedHostTemplate: '{ordinal}.example.com', \
+        loadBalancerSourceRanges: [192.0.2.0/24]}}]";
     let Some(objects) = with_values(values).map(Result::unwrap) else { return };
     let services = of_kind(&objects, "Service");
     let names: BTreeSet<_> = services.iter().map(|service| service["metadata"]["name"].as_str()).collect();
@@ -305,7 +307,14 @@ fn job_restores_an_embedded_store_from_the_bucket_while_no_broker_runs() {
 
 #[test]
 fn quoted_numbers_and_booleans_give_the_same_objects() {
-    let values = "{enabled: 'true', replicas: '4', terminationGracePeriodSeconds: '60', spreadOverZones: 'false', backup: {enabled: 'true', keep: '3'}, monitoring: {enabled: 'true'}, networkPolicy: {enabled: 'False'}, tiered: {instanceCredentials: 'false'}, security: {tlsSecret: tls, usersSecret: users}, listeners: [{name: a, port: '9092', type: nodeport, configuration: {bootstrap: {nodePort: '31000'}}}], config: {admin.tls: 'false', etcd.insecure: 'true', num.partitions: '6', log.cleaner.min.cleanable.ratio: '0.25'}}";
+    let values = "{enabled: 'true', replicas: '4', terminationGracePeriodSeconds: '60', \
+        spreadOverZones: 'false', backup: {enabled: 'true', keep: '3'}, monitoring: {enabled: 'true'}, \
+        networkPolicy: {enabled: 'False'}, tiered: {instanceCredentials: 'false'}, \
+        security: {tlsSecret: tls, usersSecret: users}, \
+        listeners: [{name: a, port: '9092', type: nodeport, \
+        configuration: {bootstrap: {nodePort: '31000'}}}], \
+        config: {admin.tls: 'false', etcd.insecure: 'true', num.partitions: '6', \
+        log.cleaner.min.cleanable.ratio: '0.25'}}";
     let Some(quoted) = with_values(values) else { return };
     assert_eq!(quoted.unwrap(), with_values(&values.replace('\'', "")).unwrap().unwrap());
 }
@@ -313,7 +322,11 @@ fn quoted_numbers_and_booleans_give_the_same_objects() {
 #[test]
 fn brokers_get_the_keys_and_the_host_names_of_an_internal_listener() {
     let values = "{security: {tlsSecret: tls, usersSecret: users}, config: \
-        {etcd.insecure: true, super.users: 'User:own', listener.name.a.scram-sha-512.sasl.jaas.config: 'ScramLoginModule required username=own password=word;'}, listeners: [{name: a, port: 9092, type: internal, configuration: {advertisedHostTemplate: '{pod}.corp.example'}}]}";
+        {etcd.insecure: true, super.users: 'User:own', \
+        listener.name.a.scram-sha-512.sasl.jaas.config: \
+        'ScramLoginModule required username=own password=word;'}, \
+        listeners: [{name: a, port: 9092, type: internal, \
+        configuration: {advertisedHostTemplate: '{pod}.corp.example'}}]}";
     let Some(objects) = with_values(values) else { return };
     let brokers = brokers_of("the chart", &objects.unwrap());
     assert_eq!(brokers[1].between_brokers.credentials.as_ref().unwrap().user, "own");

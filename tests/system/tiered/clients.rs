@@ -45,8 +45,8 @@ fn reads_both_tiers(family: Family) {
         // A new group begins at the first offset of the bucket.
         create(clients, family, "copy");
         let copy = json!({
-            "do": "transaction_copy", "id": "copier", "group": "g", "topic": "t", "to": "copy", "partitions": PARTITIONS,
-            "count": 60, "outcome": "commit",
+            "do": "transaction_copy", "id": "copier", "group": "g", "topic": "t", "to": "copy",
+            "partitions": PARTITIONS, "count": 60, "outcome": "commit",
         });
         clients.ask(family, &copy);
         assert_eq!(read(clients, family, "copy", Committed, 60), committed);

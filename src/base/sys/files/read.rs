@@ -62,7 +62,10 @@ pub fn size_of_file(path: &Path) -> Option<u64> {
 
 /// Whether `path` is `directory` or lies in it, also through symbolic links. Both must exist.
 pub fn is_within(path: &Path, directory: &Path) -> bool {
-    matches!((path.canonicalize(), directory.canonicalize()), (Ok(path), Ok(directory)) if path.starts_with(&directory))
+    matches!(
+        (path.canonicalize(), directory.canonicalize()),
+        (Ok(path), Ok(directory)) if path.starts_with(&directory)
+    )
 }
 
 /// Whether the path exists.

@@ -101,16 +101,25 @@ mod tests {
         #![proptest_config(support::property(256))]
 
         #[test]
-        fn partitions_have_equal_numbers_of_members_and_no_member_is_idle(sizes in prop::collection::vec((1..30_usize, 1..30), 1..6)) {
+        fn partitions_have_equal_numbers_of_members_and_no_member_is_idle(
+            sizes in prop::collection::vec((1..30_usize, 1..30), 1..6),
+        ) {
             let mut before = Assignment::new();
             for (members, partitions) in sizes {
                 let after = assigned(members, partitions, &before);
                 let sharing = members.div_ceil(usize::try_from(partitions).unwrap());
                 for index in 0..partitions {
-                    prop_assert_eq!(after.values().flat_map(Partitions::values).filter(|of| of.contains(&index)).count(), sharing);
+                    prop_assert_eq!(
+                        after.values().flat_map(Partitions::values).filter(|of| of.contains(&index)).count(),
+                        sharing
+                    );
                 }
-                let loads: BTreeSet<usize> = after.values().map(|of| of.values().map(BTreeSet::len).sum()).collect();
-                prop_assert!(loads.first() >= Some(&1) && loads.last().unwrap() - loads.first().unwrap() <= 1, "{loads:?}");
+                let loads: BTreeSet<usize> =
+                    after.values().map(|of| of.values().map(BTreeSet::len).sum()).collect();
+                prop_assert!(
+                    loads.first() >= Some(&1) && loads.last().unwrap() - loads.first().unwrap() <= 1,
+                    "{loads:?}"
+                );
                 prop_assert_eq!(&assigned(members, partitions, &after), &after);
                 before = after;
             }

@@ -185,7 +185,10 @@ proptest! {
     #![proptest_config(support::property(256))]
 
     #[test]
-    fn assignment_covers_all_partitions_and_is_deterministic(mut group in mixed_group(), odd in odd_current()) {
+    fn assignment_covers_all_partitions_and_is_deterministic(
+        mut group in mixed_group(),
+        odd in odd_current(),
+    ) {
         group.current = odd;
         for assignor in ["uniform", "range"] {
             let assignment = group.assign(assignor);
@@ -199,7 +202,10 @@ proptest! {
 
     #[test]
     fn equal_subscriptions_stay_balanced_when_a_member_joins_or_leaves(
-        members in 1..9_usize, sizes in sizes(), racks in any::<bool>(), leaver in any::<prop::sample::Index>(),
+        members in 1..9_usize,
+        sizes in sizes(),
+        racks in any::<bool>(),
+        leaver in any::<prop::sample::Index>(),
     ) {
         let mut group = Group::alike(members, &sizes);
         if racks {
@@ -230,7 +236,11 @@ proptest! {
     }
 
     #[test]
-    fn uniform_moves_as_few_partitions_as_possible(members in 1..9_usize, sizes in sizes(), odd in odd_current()) {
+    fn uniform_moves_as_few_partitions_as_possible(
+        members in 1..9_usize,
+        sizes in sizes(),
+        odd in odd_current(),
+    ) {
         let mut group = Group::alike(members, &sizes);
         group.current = odd;
         let assignment = group.assign("uniform");

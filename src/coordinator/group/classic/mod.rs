@@ -2,9 +2,9 @@
 //! (Kafka's `ClassicGroup` and the classic half of its `GroupMetadataManager`).
 //!
 //! ```text
-//!   Empty --join--> PreparingRebalance --all joined, or timeout--> CompletingRebalance --leader's sync--> Stable
-//!     ^                  |      ^                                        |                                 |
-//!     +---all left-------+      +--------- a member joins, changes, leaves, dies, does not sync -----------+
+//!   Empty --join--> PreparingRebalance --all joined,--> CompletingRebalance --leader's sync--> Stable
+//!     ^                  |      ^        or timeout            |                                 |
+//!     +---all left-------+      +---- a member joins, changes, leaves, dies, does not sync ------+
 //! ```
 //!
 //! Protocol types, metadata and assignments are opaque, except the topic names in the metadata of protocol

@@ -6,7 +6,8 @@
 //!            |                                           v
 //!   any --target changed--> Unrevoked --gave it up--> Stable (at the target's epoch)
 //!            |                                           ^
-//!            +-------> Unreleased --others gave it up----+   (at the target's epoch, with what is free so far)
+//!            +-------> Unreleased --others gave it up----+   (at the target's epoch,
+//!                                                             with what is free so far)
 //! ```
 //!
 //! A partition goes to its new owner only when no member has it as assigned or pending revocation (rule G3).

@@ -35,7 +35,8 @@ use crate::runtime::{Shard, ask};
 
 /// A group of any kind. An id names one group, so it has one kind.
 #[derive(Debug)]
-#[allow(clippy::large_enum_variant)] // the members hold most of the memory; a box would only add an indirection
+// The members hold most of the memory; a box would only add an indirection.
+#[allow(clippy::large_enum_variant)]
 pub enum Group {
     /// Clients assign. Also used for groups that have only offsets.
     Classic(ClassicGroup),

@@ -78,9 +78,13 @@ fn event() -> impl Strategy<Value = Event> {
         4 => (prop_oneof![4 => Just(0), 1 => 1..30_i64], 1..8_i64, weighted(0.85))
             .prop_map(|(gap, records, is_deliverable)| Event::Append { gap, records, is_deliverable }),
         8 => (0..MEMBERS, 1..12_i64, any::<bool>())
-            .prop_map(|(member, wanted, completes_batches)| Event::Fetch { member, wanted, completes_batches }),
+            .prop_map(|(member, wanted, completes_batches)| {
+                Event::Fetch { member, wanted, completes_batches }
+            }),
         10 => (0..MEMBERS, 0..9_usize, types, weighted(0.2))
-            .prop_map(|(member, which, types, at_previous)| Event::Acknowledge { member, which, types, at_previous }),
+            .prop_map(|(member, which, types, at_previous)| {
+                Event::Acknowledge { member, which, types, at_previous }
+            }),
         1 => (0..MEMBERS).prop_map(|member| Event::EndSession { member }),
         2 => (1..20_000_i64).prop_map(|ms| Event::Wait { ms }),
         8 => (0..9_usize, weighted(0.8), weighted(0.3))
@@ -90,7 +94,9 @@ fn event() -> impl Strategy<Value = Event> {
         1 => Just(Event::ChangeCoordinator),
         1 => (1..4_usize, 0..30_i64).prop_map(|(batches, records)| Event::Shrink { batches, records }),
         2 => (1..9_usize, weighted(0.2), weighted(0.7))
-            .prop_map(|(count, at_previous, has_response)| Event::WriteLetters { count, at_previous, has_response }),
+            .prop_map(|(count, at_previous, has_response)| {
+                Event::WriteLetters { count, at_previous, has_response }
+            }),
     ]
 }
 
@@ -373,7 +379,8 @@ proptest! {
         has_dead_letter_topic in any::<bool>(),
         events in prop::collection::vec(event(), 0..300),
     ) {
-        let mut world = World::new(DeliveryRules { deliveries_max, locks_max, backoff_ms, has_dead_letter_topic, ..rules() });
+        let rules = DeliveryRules { deliveries_max, locks_max, backoff_ms, has_dead_letter_topic, ..rules() };
+        let mut world = World::new(rules);
         events.into_iter().for_each(|event| world.happen(event));
         world.finish();
     }

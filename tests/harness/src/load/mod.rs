@@ -383,7 +383,10 @@ async fn start_agents(cluster: &impl Target, work: &Workload, history: &Arc<Hist
             }
         }
         let producers = family.first_producer()..family.first_producer() + i64::from(work.partitions);
-        let is_its_ack = |op: &Op| matches!(op, Op::Send { state: State::Ok, producer, .. } if producers.contains(producer));
+        let is_its_ack = |op: &Op| match op {
+            Op::Send { state: State::Ok, producer, .. } => producers.contains(producer),
+            _ => false,
+        };
         eventually(&format!("a send of {family:?} is acknowledged"), async || history.has(is_its_ack)).await;
     }
     agents

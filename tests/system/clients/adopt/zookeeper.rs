@@ -17,12 +17,15 @@ use super::ends_with;
 use crate::clients::family::{missing_kafka_or_python, python};
 use crate::clients::kafka_tools::{Tools, assert_contains};
 
-const SETTINGS: &str = r#"
+const SETTINGS: &str = concat!(
+    r"
 sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-512
 sasl.mechanism.inter.broker.protocol=PLAIN
-listener.name.sasl_plaintext.plain.sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
+listener.name.sasl_plaintext.plain.sasl.jaas.config=",
+    r#"org.apache.kafka.common.security.plain.PlainLoginModule required \
     username="admin" password="secret" user_admin="secret";
-listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config=org.apache.kafka.common.security.scram.ScramLoginModule required;
+listener.name.sasl_plaintext.scram-sha-512.sasl.jaas.config="#,
+    r"org.apache.kafka.common.security.scram.ScramLoginModule required;
 authorizer.class.name=kafka.security.authorizer.AclAuthorizer
 super.users=User:admin
 log.retention.hours=2160
@@ -32,7 +35,8 @@ num.partitions=3
 auto.create.topics.enable=false
 log.cleaner.backoff.ms=200
 password.encoder.secret=secret
-"#;
+",
+);
 
 const CONFIGS: &str = "kafka.admin.ConfigCommand";
 

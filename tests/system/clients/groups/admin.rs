@@ -58,7 +58,10 @@ fn offsets_are_committed_without_joining() {
         clients.create_topic(clients.creator(), &topic, 2, &json!({}));
         produce(clients, variant, &topic, 2, 10);
         for (partition, offset) in [(0, 3), (1, 7), (0, 4)] {
-            let commit = json!({"do": "commit_standalone", "group": topic, "topic": topic, "partition": partition, "offset": offset});
+            let commit = json!({
+                "do": "commit_standalone", "group": topic, "topic": topic, "partition": partition,
+                "offset": offset,
+            });
             clients.ask(variant.family, &commit);
         }
         assert_eq!(committed(clients, variant, &topic, &topic), [(0, 4), (1, 7)].into());

@@ -179,7 +179,9 @@ pub fn settled(members: &mut [&mut Member<'_>], all: &BTreeSet<Partition>) -> Ve
 
 /// Writes numbers to `partitions` partitions in turn, `count` to each.
 pub fn produce(clients: &Clients, variant: Variant, topic: &str, partitions: u64, count: u64) {
-    let command = json!({"do": "produce_numbers", "topic": topic, "partitions": partitions, "count": count * partitions});
+    let command = json!({
+        "do": "produce_numbers", "topic": topic, "partitions": partitions, "count": count * partitions,
+    });
     clients.ask(variant.family, &command);
 }
 

@@ -54,8 +54,8 @@ impl<'a> Producer<'a> {
         let first = numbers.start;
         let count = numbers.len();
         json!({
-            "do": "transaction_send", "producer": self.name, "topic": topic, "partitions": PARTITIONS, "first": first,
-            "count": count,
+            "do": "transaction_send", "producer": self.name, "topic": topic, "partitions": PARTITIONS,
+            "first": first, "count": count,
         })
     }
 
@@ -118,7 +118,8 @@ pub fn create(clients: &Clients, family: Family, topic: &str) {
 pub fn read(clients: &Clients, family: Family, topic: &str, isolation: Isolation, count: usize) -> Value {
     let committed = isolation == Isolation::Committed;
     let read = json!({
-        "do": "read_numbers", "topic": topic, "partitions": PARTITIONS, "committed": committed, "count": count,
+        "do": "read_numbers", "topic": topic, "partitions": PARTITIONS, "committed": committed,
+        "count": count,
     });
     clients.ask(family, &read)["numbers"].take()
 }

@@ -64,8 +64,8 @@ pub fn offsets_commit(clients: &Clients, family: Family, name: &str) {
     clients.ask(observer, &earlier);
     let copy = |outcome: &str| {
         let copy = json!({
-            "do": "transaction_copy", "id": name, "group": name, "topic": from, "to": to, "partitions": PARTITIONS,
-            "count": 28, "outcome": outcome,
+            "do": "transaction_copy", "id": name, "group": name, "topic": from, "to": to,
+            "partitions": PARTITIONS, "count": 28, "outcome": outcome,
         });
         clients.ask(family, &copy);
     };

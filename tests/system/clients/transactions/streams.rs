@@ -32,7 +32,10 @@ fn kafka_streams_counts_exactly_once_although_broker_is_killed() {
     clients.create_topic(Java, "counts", 10, &json!({}));
     clients.ask(
         Java,
-        &json!({"do": "digits_start", "id": "digits", "topic": "numbers", "to": "counts", "directory": state.path()}),
+        &json!({
+            "do": "digits_start", "id": "digits", "topic": "numbers", "to": "counts",
+            "directory": state.path(),
+        }),
     );
     // On a busy machine, unlimited input would outgrow what the application can count within the time limit.
     clients.ask(

@@ -466,10 +466,8 @@ fn topic_that_has_vanished_in_a_restore_is_not_auto_created_and_keeps_its_offset
             operator.restore(under_running_brokers(way(backup))).await;
             operator.request_vanished_topics().await;
             operator.repair().await;
-            assert_eq!(
-                operator.attempt(&format!("group lag {topic} -o json")).json()[0]["partitions"][0]["committed"],
-                1
-            );
+            let lag = operator.attempt(&format!("group lag {topic} -o json")).json();
+            assert_eq!(lag[0]["partitions"][0]["committed"], 1);
         }
     });
 }

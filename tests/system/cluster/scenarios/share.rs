@@ -109,8 +109,7 @@ fn records_below_the_stored_start_offset_are_delivered_after_an_unclean_election
 }
 
 #[test]
-fn records_below_the_offset_of_a_seek_are_delivered_after_an_unclean_election_although_the_log_has_grown_again()
- {
+fn records_below_a_seek_are_delivered_after_an_unclean_election_although_the_log_has_grown_again() {
     records_after_an_unclean_election_are_delivered(30, true);
 }
 

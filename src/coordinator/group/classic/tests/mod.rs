@@ -121,7 +121,10 @@ fn group_of_50000_members_forms_a_generation_and_leaves() {
 fn joins_refused_by_a_full_group_use_no_memory() {
     let settings = GroupConfig { max_size: 100, ..GroupConfig::default() };
     let mut crowd = Crowd::new(settings);
-    let refused = |responses: &[Response]| matches!(responses, [Response::Join(joined)] if joined.error == ErrorCode::GroupMaxSizeReached);
+    let refused = |responses: &[Response]| match responses {
+        [Response::Join(joined)] => joined.error == ErrorCode::GroupMaxSizeReached,
+        _ => false,
+    };
     for number in 0..CROWD {
         let responses = crowd.joins(number, number.is_multiple_of(2));
         assert_eq!(refused(&responses), number >= 200, "{number}");

@@ -421,8 +421,9 @@ fn errors_do_not_change_a_group() {
     let mut stale = model.clients[0].clone().unwrap();
     stale.epoch += 5;
     let (_, result) = model.world.ask(stale.request(&model.world.image).unwrap());
-    assert!(
-        matches!(&result.responses[0].1, Response::ConsumerHeartbeat(a) if a.error == ErrorCode::FencedMemberEpoch)
-    );
+    assert!(matches!(
+        &result.responses[0].1,
+        Response::ConsumerHeartbeat(a) if a.error == ErrorCode::FencedMemberEpoch
+    ));
     assert_eq!(model.world.log.len(), written);
 }

@@ -146,7 +146,11 @@ proptest! {
     }
 
     #[test]
-    fn random_bytes_are_decoded_or_refused(kind in 0i16..=16, version in 0i16..=4, rest in prop::collection::vec(any::<u8>(), 0..64)) {
+    fn random_bytes_are_decoded_or_refused(
+        kind in 0i16..=16,
+        version in 0i16..=4,
+        rest in prop::collection::vec(any::<u8>(), 0..64),
+    ) {
         let key = [&kind.to_be_bytes(), rest.as_slice()].concat();
         let value = [&version.to_be_bytes(), rest.as_slice()].concat();
         drop(Record::decode(&key, Some(&value)));
