@@ -411,8 +411,8 @@ async fn write_run_markers(cx: Arc<BrokerContext>, stop: CancellationToken) {
     }
 }
 
-/// Logs a warning about logs whose topics are not in etcd, or that were set aside. They are never removed
-/// automatically: an operator decides.
+/// Logs a warning about logs whose topics are not in etcd, or that were set aside. The broker keeps
+/// them, and an operator can adopt or delete them.
 fn warn_of_strays(broker: &Broker) {
     let strays = broker.strays.strays();
     if strays.is_empty() {
