@@ -1,4 +1,5 @@
-//! The aborted transactions whose markers are in a segment.
+//! Keeps the aborted transactions whose abort markers are in a segment. `read_committed` consumers need them
+//! to skip aborted records. On the disk, they are in the segment's `.txnindex`.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -7,13 +8,13 @@ use super::Segment;
 use crate::format::index::FileSum;
 use crate::producers::transactions::{AbortedTransaction, encode_index};
 
-/// Where they are.
+/// The aborted transactions of a segment, or where to find them.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum Aborted {
     Loaded(Vec<AbortedTransaction>),
-    /// In the `.txnindex`, which must have this sum if one is known.
+    /// The transactions are in the `.txnindex`. If a length and checksum are known, the file must match them.
     InFile(Option<FileSum>),
-    /// Some were in a later segment whose file is missing, and may concern any earlier record.
+    /// A later segment, whose file is missing, had abort markers. They may concern any earlier record.
     Lost,
 }
 
@@ -27,13 +28,14 @@ impl Default for Aborted {
     }
 }
 
-/// The sum of the `.txnindex` with these transactions.
+/// Returns the length and checksum of a `.txnindex` that has these transactions.
 pub(crate) fn sum_of(transactions: &[AbortedTransaction]) -> FileSum {
     FileSum::of(&encode_index(transactions))
 }
 
 impl Segment {
-    /// Adds an aborted transaction whose marker was appended. Those of an active segment are always loaded.
+    /// Adds an aborted transaction whose marker was just appended. It is never dropped, because the aborted
+    /// transactions of an active segment are always loaded.
     pub fn add_aborted(&self, transaction: AbortedTransaction) {
         if let Aborted::Loaded(transactions) = &mut *self.aborted.lock() {
             transactions.push(transaction);
@@ -44,7 +46,7 @@ impl Segment {
         *self.aborted.lock() = aborted;
     }
 
-    /// Calls `read` with the aborted transactions, if they are loaded.
+    /// Calls `read` with the segment's aborted transactions. Returns `None` if they are not loaded.
     pub fn with_aborted<T>(&self, read: impl FnOnce(&[AbortedTransaction]) -> T) -> Option<T> {
         match &*self.aborted.lock() {
             Aborted::Loaded(transactions) => Some(read(transactions)),
@@ -52,8 +54,9 @@ impl Segment {
         }
     }
 
-    /// Replaces the aborted transactions by those that a scan of the batches has found. Later ones stay: their markers may have been appended
-    /// during the scan.
+    /// Replaces the segment's aborted transactions by the `rebuilt` list from a scan of the batches. Known
+    /// transactions that end later than all rebuilt transactions stay, because their markers may have been
+    /// appended during the scan.
     pub fn set_rebuilt_aborted(&self, mut rebuilt: Vec<AbortedTransaction>) {
         let last = rebuilt.last().map(|transaction| transaction.last_offset);
         let mut aborted = self.aborted.lock();
@@ -67,8 +70,9 @@ impl Segment {
         self.set_aborts_unconfirmed_before(0);
     }
 
-    /// The segment's `.txnindex` may lack aborted transactions whose markers are before this offset, because `ketcd-segments` has no sum to
-    /// check that file against. The offset is 0 if no transaction can be missing.
+    /// Returns the offset before which the segment's `.txnindex` may lack abort markers, because
+    /// `ketcd-segments` has no checksum to verify that file with. The offset is 0 if no transaction can be
+    /// missing.
     pub fn aborts_unconfirmed_before(&self) -> i64 {
         self.aborts_unconfirmed_before.load(Ordering::Acquire)
     }
@@ -78,8 +82,8 @@ impl Segment {
         self.note_aborts_compared(0..0);
     }
 
-    /// Whether a reader has already found that the log lists every aborted transaction with records at these `offsets`. They begin in this
-    /// segment, and may end in a later one.
+    /// Whether a reader has already found that the log lists every aborted transaction with records at these
+    /// `offsets`. The offsets begin in this segment, and may end in a later segment.
     pub fn are_aborts_compared(&self, offsets: &Range<i64>) -> bool {
         let compared = self.aborts_compared.lock();
         compared.start <= offsets.start && offsets.end <= compared.end
@@ -93,7 +97,7 @@ impl Segment {
         matches!(*self.aborted.lock(), Aborted::Lost)
     }
 
-    /// The sum that the `.txnindex` should have, if that is certain.
+    /// Returns the length and checksum that the `.txnindex` should have, or `None` if they are not certain.
     pub fn aborted_sum(&self) -> Option<FileSum> {
         if self.aborts_unconfirmed_before() > 0 {
             return None;
@@ -106,7 +110,7 @@ impl Segment {
         }
     }
 
-    /// Frees their memory. The `.txnindex` must be written.
+    /// Frees the memory of the aborted transactions. The `.txnindex` must already be written.
     pub(super) fn unload_aborted(&self) {
         if self.with_aborted(<[_]>::is_empty) == Some(false) {
             self.set_aborted(Aborted::InFile(self.aborted_sum()));

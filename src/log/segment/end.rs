@@ -1,4 +1,8 @@
-//! Where the batches of a segment end: all that is needed to continue it without reading it.
+//! Describes the end of a segment's batches, with all that is needed to append to the segment without reading
+//! it.
+//!
+//! The writer and each scan keep a [`SegmentEnd`] up to date, and each row of `ketcd-segments` stores a copy
+//! ([`super::list`]).
 
 use ketcd_base::types::Millis;
 use ketcd_protocol::records::batch::BatchHeader;
@@ -7,7 +11,8 @@ use serde::{Deserialize, Serialize};
 use super::scan::next_position;
 use crate::format::index::{OffsetEntry, TimeEntry};
 
-/// Identifies the last batch before a position.
+/// Identifies the last batch before a position, so that a row can be checked against the segment's file by
+/// reading a single header.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct LastBatch {
     pub position: u32,
@@ -23,24 +28,29 @@ impl LastBatch {
     }
 }
 
-/// Where the batches of a segment end, and what its next index entries depend on. The names of the fields are stored in `ketcd-segments`.
+/// Where the batches of a segment end, and the state on which its next index entries depend. The names of the
+/// fields are stored in `ketcd-segments`, so they must not change.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct SegmentEnd {
     pub base_offset: i64,
+    /// The position after the last batch.
     pub position: u32,
     /// The offset after the last batch.
     pub offset: i64,
     pub last_batch: Option<LastBatch>,
-    /// Largest timestamp, and the last offset of the batch that has it; -1 if there is none.
+    /// The largest timestamp, and the last offset of the batch that has it. Both are -1 if no batch has a
+    /// timestamp.
     pub largest: (Millis, i64),
-    /// Timestamp of the first batch.
+    /// The largest timestamp of the first batch.
     pub first_timestamp: Option<Millis>,
+    /// The number of bytes from the batch with the last offset index entry to the end.
     pub bytes_since_entry: u32,
-    /// Timestamp of the last time index entry.
+    /// The timestamp of the last time index entry, or -1 if there is no entry.
     pub last_time_entry: Millis,
     pub index_entries: u32,
     pub time_entries: u32,
-    /// The sum of all base offsets and leader epochs, which no checksum covers; `None` if not all batches were read.
+    /// The wrapping sum of the base offsets and leader epochs of all batches. The CRC of a batch does not
+    /// cover these fields, so the sum is what shows a change. It is `None` if not all batches were read.
     pub header_sum: Option<i64>,
 }
 
@@ -56,7 +66,8 @@ impl SegmentEnd {
         }
     }
 
-    /// Moves the end after the next batch. Returns the index entries that are due.
+    /// Moves the end past the next batch, which has `header`. Returns the index entries that are due for that
+    /// batch.
     pub fn add(
         &mut self,
         header: &BatchHeader,
@@ -84,7 +95,8 @@ impl SegmentEnd {
         entries
     }
 
-    /// The next time index entry, if the largest timestamp grew since the last one.
+    /// Returns the next time index entry and counts it as added, if the largest timestamp has grown since the
+    /// last entry.
     pub fn next_time_entry(&mut self) -> Option<TimeEntry> {
         let (timestamp, offset) = self.largest;
         if timestamp <= self.last_time_entry {
@@ -95,7 +107,8 @@ impl SegmentEnd {
         Some(TimeEntry { timestamp, relative_offset: self.relative(offset) })
     }
 
-    /// Whether both end with the same batch, but not with the same offsets and epochs.
+    /// Whether `self` and `other` end with the same batch but have different header sums, which means that
+    /// the base offset or the leader epoch of some batch has changed.
     pub fn contradicts(&self, other: &Self) -> bool {
         let last = |end: &Self| end.last_batch.map(|last| (last.position, last.crc));
         last(self) == last(other)
@@ -108,6 +121,8 @@ impl SegmentEnd {
     }
 
     fn relative(&self, offset: i64) -> u32 {
+        // No checksum covers a base offset, so a damaged batch can have an offset that does not fit. A scan
+        // that only builds indexes must get past that batch. The checks before a read report the damage.
         u32::try_from(offset - self.base_offset).unwrap_or_default()
     }
 }

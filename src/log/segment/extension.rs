@@ -1,4 +1,5 @@
-//! The size of a segment's file: extended in steps while the segment is active, final once it is sealed.
+//! Changes the size of a segment's file. While the segment is active, the file is extended with zeros in
+//! steps, ahead of the appends. Sealing the segment cuts the file back to the end of its batches.
 
 use std::sync::atomic::Ordering;
 
@@ -6,21 +7,24 @@ use ketcd_base::debug;
 
 use super::Segment;
 
-/// The smallest extension, in bytes: an idle partition gets no more.
+/// The smallest step by which a file is extended, in bytes. An idle partition gets no more than this.
 const STEP_MIN: u32 = 16 << 10;
-/// The largest extension, in bytes.
+/// The largest step by which a file is extended, in bytes.
 const STEP_MAX: u32 = 32 << 20;
-/// An extension that takes space is at most this part of the records. Otherwise extensions alone could fill a small disk.
+/// A step that allocates its disk space at once is the size of the segment divided by this number, within the
+/// limits for all steps. Otherwise the extensions alone could fill a small disk.
 const RESERVED_PART: u32 = 64;
 
 impl Segment {
-    /// The size of the file. Appends need no extension up to there.
+    /// Returns the size of the file. Appends up to that position need no extension.
     pub fn file_bytes(&self) -> u32 {
         self.file_bytes.load(Ordering::Acquire)
     }
 
-    /// Whether the caller should extend the file in the background: less than half a step is left, the file may have more than now, and no
-    /// other extension is running.
+    /// Whether the caller must now extend the file in the background: less than half a step is left after
+    /// `position`, the file is smaller than `capacity`, and no other extension is queued or running.
+    ///
+    /// A result of `true` marks an extension as queued, until [`Segment::extend`] has run.
     pub fn should_extend(&self, position: u32, capacity: u32) -> bool {
         let size = self.file_bytes();
         let is_short = size < capacity && size.saturating_sub(position) < self.next_step(position) / 2;
@@ -31,16 +35,21 @@ impl Segment {
         step(if self.reserves.load(Ordering::Relaxed) { position / RESERVED_PART } else { position })
     }
 
-    /// Whether an extension of the file is queued or running. It locks the file, and a write waits for it.
+    /// Whether an extension of the file is queued or running. An extension locks the file, so a write would
+    /// have to wait for it.
     pub fn is_extending(&self) -> bool {
         self.extending.load(Ordering::Relaxed)
     }
 
-    /// Extends the file to `need` bytes after `position`, and by one more step if `capacity` allows it. Does nothing for a sealed segment.
-    /// The new bytes are a hole, whose space the file system allocates when it writes them to the disk. With `reserves` it does so now: appends
-    /// wait while it reads its allocation tables, behind all writes of a busy disk.
+    /// Extends the file to `need` bytes after `position`, and by one more step as far as `capacity` allows.
+    /// Does nothing for a sealed segment.
     ///
-    /// Fails if the file cannot even have `need` more bytes.
+    /// The new part of the file is sparse: the file system allocates its space when it writes the pages to
+    /// the disk. With `reserves`, the space is allocated now. Appends then wait while the file system reads
+    /// its allocation tables, and on a busy disk those reads queue behind all writes.
+    ///
+    /// If there is no space for the whole step, only `need` bytes are added. The call fails if that is
+    /// impossible too.
     pub fn extend(&self, position: u32, need: u32, capacity: u32, reserves: bool) -> std::io::Result<()> {
         let sealed = self.sealed.lock();
         let result = if *sealed { Ok(()) } else { self.extend_locked(position, need, capacity, reserves) };
@@ -73,7 +82,7 @@ impl Segment {
         }
     }
 
-    /// Prevents further extensions: another segment continues the file.
+    /// Prevents further extensions, because another `Segment` value is about to take over the file.
     pub fn end_extensions(&self) {
         *self.sealed.lock() = true;
     }
@@ -84,10 +93,12 @@ impl Segment {
         self.is_active.store(true, Ordering::Relaxed);
     }
 
-    /// Truncates the file to its final size. No reader holds bytes after `position` (rule S3).
+    /// Seals the segment, and truncates its file to the final size `position`. That is safe because no reader
+    /// holds bytes after `position` (rule S3).
     pub fn seal(&self, position: u32) -> std::io::Result<()> {
         let mut sealed = self.sealed.lock();
-        // If the size is unchanged, keep the modification time: retention uses it for records without timestamps.
+        // If the size is unchanged, keep the modification time: retention uses it for records without
+        // timestamps.
         if let Some(file) = self.file()
             && self.file_bytes() != position
         {
@@ -100,7 +111,8 @@ impl Segment {
     }
 }
 
-/// The step of an extension: the current size of the segment, so that busy partitions use large steps and idle ones small steps.
+/// Returns the number of bytes by which to extend a segment that has `position` bytes. The step equals that
+/// size, within limits, so that busy partitions take large steps and idle partitions take small steps.
 pub(crate) fn step(position: u32) -> u32 {
     position.clamp(STEP_MIN, STEP_MAX)
 }
@@ -109,7 +121,7 @@ pub(crate) fn step(position: u32) -> u32 {
 mod tests {
     use super::*;
 
-    /// On a disk that is short of space the steps are reserved, for each of thousands of replicas.
+    /// On a disk that is short of space, each of thousands of replicas allocates its step at once.
     #[test]
     fn step_of_a_small_segment_is_not_larger_than_its_records_or_the_smallest_step() {
         for position in [0, 5_000, 12_000, 40_000, 1 << 20] {

@@ -1,4 +1,7 @@
-//! The parts of a segment that are missing or wrong.
+//! Holes: the ranges of a log that are damaged or missing.
+//!
+//! [`super::judge`] finds holes, and has an example. A [`Segment`] remembers its holes, so that a read stops
+//! before a hole and the batches after the hole can still be served.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -9,46 +12,51 @@ use super::Segment;
 use crate::error::ReadError;
 use crate::format::offset;
 
+/// What is wrong in a [`Hole`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum HoleKind {
     /// Batches are damaged or missing.
     Batches,
-    /// The batches are intact, except that one has a wrong leader epoch.
+    /// The batches are intact, except that one of them has a wrong leader epoch.
     LeaderEpoch,
-    /// One batch of the segment has a wrong offset or leader epoch, and nothing shows which. All are served.
+    /// One batch of the segment has a wrong offset or leader epoch, and nothing shows which batch. Reads
+    /// still serve all batches.
     Ambiguous,
     /// The segment has no file.
     MissingFile,
+    /// The segment's file exists but cannot be used, for example because it was cut or access is denied.
     UnreadableFile,
 }
 
-/// A range of a log that is not as it was written.
+/// A range of a log that is damaged or missing.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Hole {
-    /// Base offset of the segment.
+    /// The base offset of the segment that has the hole.
     pub segment: i64,
-    /// The positions in its file; none if the batches are missing.
+    /// The positions of the bad bytes in the segment's file. The range is empty if batches are missing
+    /// without a trace, or if it is unknown which bytes are bad.
     pub bytes: Range<u32>,
-    /// From the end of the intact batch before it to the next one; none if the bytes do not belong to the log.
+    /// The offsets from the end of the intact batch before the hole to the start of the next intact batch.
+    /// The range is empty if the bad bytes take the place of no record.
     pub offsets: Range<i64>,
     pub kind: HoleKind,
     pub reason: String,
 }
 
 impl Hole {
-    /// The records before the first segment of a log.
+    /// Creates the hole for `offsets` that a log should have before its first remaining segment.
     pub(crate) fn before_first_segment(offsets: Range<i64>) -> Self {
         let reason = "the segment is missing".to_owned();
         Self { segment: offsets.start, bytes: 0..0, offsets, kind: HoleKind::MissingFile, reason }
     }
 
-    /// Whether a reader that begins at the offset `from` meets it.
+    /// Whether a reader that begins at the offset `from` runs into this hole.
     pub const fn is_ahead_of(&self, from: i64) -> bool {
         from < self.offsets.end || from == self.offsets.start
     }
 
-    /// The offsets whose records a repair without another replica gives up.
+    /// Returns the offsets whose records a repair gives up if it cannot copy them from another replica.
     pub fn lost_offsets(&self) -> Range<i64> {
         match self.kind {
             HoleKind::LeaderEpoch | HoleKind::Ambiguous => self.offsets.start..self.offsets.start,
@@ -56,7 +64,7 @@ impl Hole {
         }
     }
 
-    /// The error of a read that reaches it.
+    /// Returns the error for a read that reaches this hole.
     pub(crate) fn error(&self) -> ReadError {
         let segment = offset(self.segment);
         ReadError::Damaged { segment, position: self.bytes.start, reason: self.reason.as_str().into() }
@@ -64,7 +72,7 @@ impl Hole {
 }
 
 impl Segment {
-    /// The holes that were found, in order.
+    /// Returns the holes that have been found in this segment so far, in the order of their positions.
     pub fn holes(&self) -> Vec<Hole> {
         self.holes.load().as_deref().cloned().unwrap_or_default()
     }
@@ -77,7 +85,8 @@ impl Segment {
         self.holes.store((!holes.is_empty()).then(|| Arc::new(holes)));
     }
 
-    /// The first hole at which a reader stops that begins at the offset `from`.
+    /// Returns the first hole that stops a reader which begins at the offset `from`. A hole of the kind
+    /// [`HoleKind::Ambiguous`] stops no reader.
     pub fn hole_ahead_of(&self, from: i64) -> Option<Hole> {
         let holes = self.holes.load();
         holes
@@ -87,7 +96,7 @@ impl Segment {
             .cloned()
     }
 
-    /// The position after the last hole before `offset`, or 0.
+    /// Returns the position after the last hole before `offset`, or 0 if there is no such hole.
     pub(super) fn end_of_holes_before(&self, offset: i64) -> u32 {
         let holes = self.holes.load();
         let last = holes.as_ref().and_then(|all| all.iter().rfind(|hole| !hole.is_ahead_of(offset)));

@@ -1,6 +1,8 @@
-//! The indexes of a segment while its log is open. Only their newest entries are on the heap; the others are mapped when a reader needs them.
+//! The offset index and the time index of a segment while its log is open.
 //!
-//! Nothing here waits for a disk: `partition_log/index_files.rs` reads and writes the files.
+//! Only the newest entries are on the heap. The older entries are in the index files, which are mapped when a
+//! reader needs them. Nothing here waits for a disk: `partition_log/index_files.rs` reads and writes the
+//! files.
 
 use ketcd_base::sys::Map;
 use parking_lot::{Mutex, MutexGuard, RwLock};
@@ -8,36 +10,39 @@ use parking_lot::{Mutex, MutexGuard, RwLock};
 use super::scan::Scan;
 use crate::format::index::{FileSum, IndexEntry, IndexSums, OffsetEntry, TimeEntry, encode};
 
-/// Entries are appended to their file when this many have gathered.
+/// New entries are appended to the index files when the offset index has gathered this many.
 const BLOCK_ENTRIES: usize = 160;
-/// The number of entries that stay in memory after they were written, for the readers near the end of the log.
+/// The number of entries that stay in memory after they were written, for the readers near the end of the
+/// log.
 const KEPT_ENTRIES: usize = 32;
-/// The room for the entries of a busy segment. A buffer that one thread grows and another shrinks for each block would leave the allocator
-/// with three times as much in freed pieces.
+/// The fixed capacity of the buffer for the entries of a busy segment. If one thread grew the buffer and
+/// another thread shrank it for each block, the allocator would keep three times as much memory in freed
+/// pieces.
 const BUFFER_ENTRIES: usize = 256;
-/// The smallest size of a page.
+/// The smallest size that a page of memory has on any supported system.
 pub(super) const PAGE_BYTES: usize = 4096;
 
-/// Both indexes of a segment.
+/// The offset index and the time index of a segment.
 #[derive(Debug, Default)]
 pub(crate) struct Indexes {
     pub offsets: RwLock<Index<OffsetEntry>>,
     pub times: RwLock<Index<TimeEntry>>,
-    /// Whether the segment has left its log. Locked while a storage thread uses the files.
+    /// Whether the segment has left its log. A storage thread holds the lock while it uses the index files.
     has_left: Mutex<bool>,
 }
 
-/// Proves that the file names belong to this segment, and that no other thread uses the files.
+/// Proves that the names of the index files still belong to this segment, and that no other thread uses the
+/// files.
 pub(crate) struct FilesGuard<'a> {
     _locked: MutexGuard<'a, bool>,
 }
 
 impl Indexes {
-    /// The indexes of the batches that a scan has found.
+    /// Creates the indexes for the batches that a scan has `found`.
     pub fn of(found: Scan) -> Self {
         let mut offsets = Index::continuing(found.stored.offsets, found.index);
         if offsets.recent.is_empty() {
-            // Readers of new records then need no file.
+            // With an entry for the last batch in memory, readers of new records do not need the index file.
             offsets.recent.extend(found.end.entry_of_last_batch());
         }
 
@@ -45,14 +50,15 @@ impl Indexes {
         Self { offsets: offsets.into(), times: times.into(), has_left: false.into() }
     }
 
-    /// The sums of the files once all present entries are written; `None` while a file is unknown.
+    /// Returns the lengths and checksums that the two files will have once all present entries are written,
+    /// or `None` while the contents of either file are unknown.
     pub fn sums(&self) -> Option<IndexSums> {
         let offsets = self.offsets.read().sum()?;
         let times = self.times.read().sum()?;
         Some(IndexSums { offsets, times })
     }
 
-    /// Adds the entries of a batch. Returns whether enough have gathered to be written.
+    /// Adds the index entries of a batch. Returns whether enough entries have gathered to be written.
     pub fn add(&self, offset: OffsetEntry, time: Option<TimeEntry>) -> bool {
         if let Some(time) = time {
             self.times.write().push(time);
@@ -63,13 +69,15 @@ impl Indexes {
         offsets.unstored >= BLOCK_ENTRIES
     }
 
-    /// Waits until no other thread uses the files. `None` if the segment has left its log.
+    /// Waits until no other thread uses the index files, and locks them. Returns `None` if the segment has
+    /// left its log.
     pub fn lock_files(&self) -> Option<FilesGuard<'_>> {
         let has_left = self.has_left.lock();
         if *has_left { None } else { Some(FilesGuard { _locked: has_left }) }
     }
 
-    /// Ends all use of the files, which another segment may then shorten (rule S2).
+    /// Ends all use of the index files, so that another segment may shorten them. Reading a map beyond the
+    /// end of its file would end the process with SIGBUS (rule S2).
     pub fn give_up_files(&self) {
         *self.has_left.lock() = true;
         unmap(&self.offsets);
@@ -81,7 +89,7 @@ impl Indexes {
         self.shrink_to(0);
     }
 
-    /// Frees the room for more entries.
+    /// Frees the spare capacity of the buffers, when the segment takes no more appends.
     pub fn finish(&self) {
         self.shrink_to(KEPT_ENTRIES);
     }
@@ -92,28 +100,32 @@ impl Indexes {
     }
 }
 
-/// Drops the map of an index after its lock, for which an append may wait.
+/// Drops the map of an index. The lock is released before the file is unmapped, because an append may be
+/// waiting for the lock.
 pub(super) fn unmap<E>(index: &RwLock<Index<E>>) {
     let map = index.write().map.take();
     drop(map);
 }
 
-/// A search needs the entry at this position of the file, which is not mapped or not in memory.
+/// The error of a search that needs the entry at this position of the index file, while the file is not
+/// mapped or that page is not in memory.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct NotLoaded(pub usize);
 
-/// One index: the beginning of its file, followed by entries that are not written yet.
+/// One index of a segment. It consists of the entries at the beginning of its file, followed by the entries
+/// that are not written yet.
 #[derive(Debug)]
 pub(crate) struct Index<E> {
-    /// The part of the file that counts; `None` while nothing is known about it.
+    /// The length and checksum of the valid beginning of the file, or `None` while nothing is known about the
+    /// file.
     stored: Option<FileSum>,
-    /// Whether this process has written or checked that part.
+    /// Whether this process has written or checked the part of the file that `stored` describes.
     is_verified: bool,
-    /// It may be longer than the file.
+    /// The map of the index file, which may be longer than the file.
     map: Option<Map>,
-    /// The newest entries.
+    /// The newest entries, whether or not they are in the file.
     recent: Vec<E>,
-    /// How many of the last of them the file lacks.
+    /// The number of entries at the end of `recent` that the file lacks. It never exceeds `recent.len()`.
     unstored: usize,
 }
 
@@ -141,7 +153,8 @@ impl<E: IndexEntry> Index<E> {
         Some(self.stored?.followed_by(&self.unstored_bytes()))
     }
 
-    /// Adds an entry, unless a rebuild has found it already.
+    /// Adds an entry if it follows the last entry. It may not, because a rebuild can have found its batch
+    /// already.
     pub fn push(&mut self, entry: E) {
         if self.recent.last().is_none_or(|last| entry.follows(last)) {
             if self.recent.len() == KEPT_ENTRIES {
@@ -152,12 +165,12 @@ impl<E: IndexEntry> Index<E> {
         }
     }
 
-    /// The bytes that the file lacks.
+    /// Returns the encoded entries that the file lacks.
     pub fn unstored_bytes(&self) -> Vec<u8> {
         encode(self.recent.get(self.recent.len() - self.unstored..).unwrap_or_default())
     }
 
-    /// Notes that a result of [`Index::unstored_bytes`] was appended to the file.
+    /// Records that `bytes`, a result of [`Index::unstored_bytes`], were appended to the file.
     pub fn note_stored(&mut self, bytes: &[u8]) {
         self.stored = self.stored.map(|stored| stored.followed_by(bytes));
         self.unstored -= bytes.len() / E::BYTES;
@@ -169,7 +182,8 @@ impl<E: IndexEntry> Index<E> {
         self.recent.shrink_to(capacity);
     }
 
-    /// Begins an empty file with rebuilt entries. Those of later appends stay.
+    /// Replaces the index by rebuilt `entries`, which must then be written to an empty file. The entries of
+    /// batches that were appended during the rebuild stay.
     pub fn replace(&mut self, entries: Vec<E>) {
         let old = std::mem::replace(self, Self::continuing(FileSum::default(), entries));
         for entry in old.recent {
@@ -177,7 +191,7 @@ impl<E: IndexEntry> Index<E> {
         }
     }
 
-    /// Sets the map of a file that has the right contents.
+    /// Sets the map of the index file, after the caller has checked the file's contents.
     pub fn set_loaded(&mut self, stored: FileSum, map: Map) {
         self.stored = Some(stored);
         self.is_verified = true;
@@ -190,13 +204,14 @@ impl<E: IndexEntry> Index<E> {
         self.map = None;
     }
 
-    /// The map, if it covers all stored entries.
+    /// Returns the map of the index file, if it covers all stored entries.
     pub fn map(&self) -> Option<&Map> {
         let stored = self.stored?;
         self.map.as_ref().filter(|map| map.len() >= stored.bytes)
     }
 
-    /// The last entry for which `holds` is true. It must be true for a prefix of the entries.
+    /// Returns the last entry for which `holds` is true. The search is binary, so `holds` must be true up to
+    /// some entry and false for all later entries.
     pub fn floor(&self, holds: impl Fn(&E) -> bool) -> Result<Option<E>, NotLoaded> {
         match self.recent.partition_point(&holds).checked_sub(1) {
             Some(at) => Ok(self.recent.get(at).copied()),

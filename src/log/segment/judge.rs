@@ -1,6 +1,36 @@
-//! Judges a segment against what its log has written down (rules S7, S8). Waits for the disk.
+//! Finds the damage in a segment by comparing its batches with each other and with what the log has written
+//! down (rules S7, S8). The functions here wait for the disk.
 //!
-//! The start, reads and the scrub, `ketcd log verify` and `ketcd log repair` all call [`judge`], and only choose what to do with its holes.
+//! A damaged or missing range is a [`Hole`]. The evidence consists of the checkpoint files, and of the *rows*
+//! and *notes* in `ketcd-segments`, which [`super::list`] explains. Recovery, reads, the background scrub,
+//! `ketcd log verify` and `ketcd log repair` all call [`judge`], so they agree on what is damaged. They only
+//! choose what to do with the holes.
+//!
+//! # Example
+//!
+//! The segment with base offset 100 has three batches. Its row says that it reaches position 600 and
+//! offset 130.
+//!
+//! | batch | positions | offsets |
+//! |---|---|---|
+//! | first | `0..200` | `100..110` |
+//! | second | `200..400` | `110..120` |
+//! | third | `400..600` | `120..130` |
+//!
+//! The disk flips the byte at position 300, and the segment is judged with its checksums:
+//!
+//! 1. The scan accepts the first batch and stops at the second, whose CRC is wrong. The intact part ends at
+//!    position 200 and offset 110.
+//! 2. The row proves that the segment had reached offset 130. So the bad bytes are damage, and not a write
+//!    that a crash has interrupted.
+//! 3. A search, byte by byte, finds the next batch with a correct CRC at position 400. Its base offset
+//!    is 120.
+//! 4. The result is a hole of the kind [`HoleKind::Batches`], with the bytes `200..400` and the offsets
+//!    `110..120`. The scan continues with the third batch, and finds no other hole.
+//!
+//! If neither a row nor a checkpoint reached beyond offset 110, the same bytes could be an incomplete write
+//! after a power failure. There would be no hole, and recovery would truncate the segment at position 200.
+//! [`is_hole`] makes this decision.
 
 use std::io;
 
@@ -15,49 +45,57 @@ use super::scan::{Scan, ScanOptions, next_position, resume};
 
 const CONTRADICTION: &str = "the offsets or leader epochs of two batches contradict each other";
 
-/// What is known of a log without its segments.
+/// What is known about a log without reading its segments. [`judge`] compares a segment with it.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Evidence<'a> {
     pub rows: &'a Rows,
     pub log_start: i64,
-    /// By its checkpoints, the log reaches at least this offset.
+    /// The checkpoint files prove that the log reaches at least this offset.
     pub known_end: i64,
     /// Whether offsets may be missing, as in a compacted log.
     pub gaps: bool,
     pub last_write: LastWrite,
-    /// See [`ScanOptions::verify_from`].
+    /// The CRC is checked only for batches that have offsets from this offset on. See
+    /// [`ScanOptions::verify_from`].
     pub verify_from: i64,
-    /// `index.interval.bytes`.
+    /// The topic's `index.interval.bytes`, for the indexes that the scan builds.
     pub interval_bytes: u32,
 }
 
-/// How the writes to a segment have ended.
+/// How the writes to a segment have ended, which decides what may follow its last intact batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum LastWrite {
+    /// All writes were finished, so the file must end with its last batch.
     Complete,
-    /// A process that dies loses no pages, and leaves at most one torn batch.
+    /// The process died. The page cache survives that, so at most the last batch is partly written.
     Killed,
-    /// Any page that was not synced may be lost.
+    /// The machine may have lost its page cache, so any page that was not synced may be missing.
     PowerFailed,
 }
 
+/// What [`judge`] has found in a segment.
 pub(crate) struct Verdict {
-    /// The batches before the first hole. Without a hole, later bytes are unused or an incomplete write.
+    /// The scan of the batches before the first hole. If there is no hole, any bytes after these batches are
+    /// unused space or an incomplete write.
     pub intact: Scan,
     pub holes: Vec<Hole>,
 }
 
-/// What follows intact batches.
+/// What the file contains after a run of intact batches.
 #[derive(Clone, Copy)]
 enum Rest {
+    /// The file ends there.
     Nothing,
+    /// Zeros stand where the next header would be, as in the unused space of an active segment.
     Zeros,
-    /// A part of a batch, and no intact one after it.
+    /// A partly written batch follows, and no intact batch comes after it.
     TornBatch,
+    /// The bytes are not what a killed process leaves behind.
     Other,
 }
 
-/// The decision. `is_covered`: a row or a checkpoint says that there are more batches.
+/// Decides whether the `rest` after the intact batches is damage, as opposed to unused space or an incomplete
+/// write. `is_covered` means that a row or a checkpoint proves that the segment had more batches.
 const fn is_hole(is_covered: bool, rest: Rest, last_write: LastWrite) -> bool {
     match (is_covered, rest, last_write) {
         (true, _, _) => true,
@@ -69,8 +107,11 @@ const fn is_hole(is_covered: bool, rest: Rest, last_write: LastWrite) -> bool {
     }
 }
 
-/// Judges the batches in `map` that follow `start`. `end` is the offset at which the segment ends, if that is known. `each` gets the batches
-/// before the first hole, and possibly the first one in it.
+/// Finds the holes among the batches in `map` that follow the part which `start` has already scanned.
+///
+/// `end` is the offset at which the segment ends, if that is known. `each` is called for the batches before
+/// the first hole. It may also be called for the first batch in that hole, because a batch can turn out to be
+/// wrong only when the next header is read.
 pub(crate) fn judge(
     map: &Map,
     start: Scan,
@@ -100,7 +141,10 @@ pub(crate) fn judge(
     Ok(Verdict { intact, holes })
 }
 
-/// Holes for the last batch of an intact segment and the first of the next one, at `base`, if the leader epoch decreases between them.
+/// Checks that the leader epoch does not decrease from one segment to the next. `before` and `end` describe
+/// the earlier segment, which is intact, and `map` is the segment with the base offset `base`.
+///
+/// If the epoch decreases, either batch at the border may be wrong, so each of the two gets a hole.
 pub(crate) fn judge_border(before: &Map, end: &SegmentEnd, map: &Map, base: i64) -> Option<[Hole; 2]> {
     let hole = |segment, position, header: BatchHeader| Hole {
         segment,
@@ -116,16 +160,18 @@ pub(crate) fn judge_border(before: &Map, end: &SegmentEnd, map: &Map, base: i64)
     decreases.then(|| [hole(end.base_offset, position, last), hole(base, 0, first)])
 }
 
+/// The search for the holes of one segment.
 struct HoleSearch<'a> {
     map: &'a Map,
     evidence: Evidence<'a>,
     end: Option<i64>,
-    /// The batches of the segment reach at least this offset.
+    /// A row or a checkpoint proves that the batches of the segment reach at least this offset.
     known_end: i64,
     options: ScanOptions,
 }
 
-/// Where a scan was before a batch.
+/// The state of a scan before a batch: the position of that batch, and the end offset and leader epoch of the
+/// batch before it.
 #[derive(Clone, Copy)]
 struct Place {
     position: u32,
@@ -135,7 +181,8 @@ struct Place {
 
 impl<'a> HoleSearch<'a> {
     fn new(map: &'a Map, base: i64, end: Option<i64>, evidence: Evidence<'a>) -> Self {
-        // The row may be one of a later segment whose file is missing.
+        // The row may belong to a later segment whose file is missing. This segment then seems to extend over
+        // the missing segment's offsets.
         let row = evidence.rows.last_within(base..end.unwrap_or(i64::MAX));
         let by_checkpoints = match end {
             None => evidence.known_end,
@@ -155,7 +202,7 @@ impl<'a> HoleSearch<'a> {
         Self { map, evidence, end, known_end, options }
     }
 
-    /// The intact batches after `start`, and the hole that follows them.
+    /// Scans the intact batches after `start`, and returns them with the hole that follows them, if any.
     fn next_hole(&self, start: Scan, mut each: impl FnMut(&BatchHeader)) -> io::Result<(Scan, Option<Hole>)> {
         let mut place =
             Place { position: start.end.position, offset: start.end.offset, epoch: start.epoch.get() };
@@ -183,8 +230,11 @@ impl<'a> HoleSearch<'a> {
         Ok((intact, Some(hole)))
     }
 
-    /// Only the next header confirms the length, the offset and the epoch of a batch. If the one between `before` and `after` may be what
-    /// has stopped the scan, this returns the last batch in doubt, and why.
+    /// Checks the last batch that the scan has accepted, which lies between `before` and `after`.
+    ///
+    /// The CRC does not cover a batch's length, base offset and leader epoch, and only the next header
+    /// confirms them. So the scan may have stopped at a good batch because the accepted batch is wrong. In
+    /// that case, this returns the place of the last batch that is in doubt, and the reason.
     fn doubt_of_last_batch(&self, before: Place, after: Place) -> io::Result<Option<(Place, &'static str)>> {
         let next = header_at(self.map, after.position);
         let is_unexplained =
@@ -211,7 +261,10 @@ impl<'a> HoleSearch<'a> {
         Ok((overlaps || falls_back).then_some((after, CONTRADICTION)))
     }
 
-    /// The notes, if they must explain the batch at `place`: it follows the last row of a log that has lost no pages.
+    /// Returns the log's notes if they must account for a gap or a new leader epoch in the batch at `place`.
+    /// The writer notes both before it appends such a batch. The notes prove nothing after a power failure,
+    /// which may have lost them, or if no epoch was ever noted. They are not needed for a batch that a row
+    /// covers.
     fn notes_for(&self, place: Place) -> Option<Notes> {
         let notes = self.evidence.rows.notes;
         let is_unlisted = self.options.listed.is_none_or(|listed| listed.position < place.position);
@@ -219,6 +272,8 @@ impl<'a> HoleSearch<'a> {
         (has_all_pages && is_unlisted && notes.epoch.is_some()).then_some(notes)
     }
 
+    /// Whether the batch at `place` skips offsets in a segment whose end is unknown, although the notes show
+    /// that neither compaction nor a follower's append has left a gap there.
     fn is_unexplained_gap(&self, place: Place, header: &BatchHeader) -> bool {
         let is_without_gaps = |notes: Notes| {
             notes.segment_with_gaps < Some(self.options.base_offset) && notes.cleaned <= Some(place.offset)
@@ -228,6 +283,7 @@ impl<'a> HoleSearch<'a> {
             && self.notes_for(place).is_some_and(is_without_gaps)
     }
 
+    /// Whether the batch at `place` begins a leader epoch that is higher than the newest epoch in the notes.
     fn is_unexplained_epoch(&self, place: Place, header: &BatchHeader) -> bool {
         let epoch = header.partition_leader_epoch;
         epoch > place.epoch && self.notes_for(place).is_some_and(|notes| Some(epoch) > notes.epoch)
@@ -246,7 +302,8 @@ impl<'a> HoleSearch<'a> {
         Ok(if is_torn(self.map, position, offset) && is_last()? { Rest::TornBatch } else { Rest::Other })
     }
 
-    /// The hole from the `intact` batches to the next intact one. Its last known part is at `bad`.
+    /// Returns the hole that begins after the `intact` batches, and ends at the next intact batch or at the
+    /// end of the file. `bad` is the place of the last batch that is known to belong to the hole.
     fn hole_after(&self, intact: &Scan, bad: Place) -> io::Result<Hole> {
         let from = intact.end;
         let reason = intact.stopped_by.as_deref().unwrap_or("batches are missing");
@@ -286,7 +343,9 @@ impl<'a> HoleSearch<'a> {
         Ok(hole(HoleKind::Batches, u32::try_from(self.map.len()).unwrap_or(u32::MAX), end))
     }
 
-    /// Where a log ended whose last batches are lost. Beyond the evidence, only the damaged header can tell.
+    /// Estimates the end offset of a log whose last batches are lost. If no row or checkpoint reaches beyond
+    /// the intact batches, only the damaged header can tell how many records it had. Without a plausible
+    /// header, one record is assumed.
     fn end_of_damaged_log(&self, intact: &Scan) -> i64 {
         if intact.end.offset < self.known_end {
             return self.known_end;
@@ -296,7 +355,9 @@ impl<'a> HoleSearch<'a> {
         intact.end.offset.saturating_add(plausible.map_or(1, |header| header.record_count.into()))
     }
 
-    /// A hole for the whole segment, if all batches are in order but do not have the sum of their row.
+    /// Returns a hole over all offsets of the segment if its batches are in order, but their base offsets and
+    /// leader epochs do not add up to the sum in the segment's row. Some batch has changed, and nothing shows
+    /// which.
     fn ambiguity(&self, found: &SegmentEnd) -> Option<Hole> {
         let listed = self.evidence.rows.at(found.base_offset, found.position)?.end;
         listed.contradicts(found).then(|| Hole {

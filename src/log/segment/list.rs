@@ -1,8 +1,32 @@
-//! The format of `ketcd-segments`, in which a log writes down what it has (rule S17).
+//! The format of `ketcd-segments`, the *list* in which a log writes down what it has (rule S17). The list
+//! lets recovery skip the batches that it describes, and it is the evidence that batches have been lost.
 //!
-//! Each line is a CRC-32C in 8 hex digits, a space, and the JSON that it covers. The first line is the [`Header`], and each other one a
-//! [`Row`] or [`Notes`]. The list ends before the first bad line, so every beginning of the file is a true list.
-//! Readers ignore unknown fields.
+//! - A **row** ([`Row`]) describes one segment from its beginning up to a position. For example: "the first
+//!   600 bytes of segment 100 end at offset 130, and this is their last batch". A segment gets further rows
+//!   as it grows. A missing row is never damage: it only makes a scan longer.
+//! - A **point** is a row for whose end offset the log also has a producer snapshot. Together they hold all
+//!   that the writer knew there, so recovery and truncation read only the batches after a point. The list
+//!   does not mark points, because the snapshot is a file of its own. When the snapshot is deleted, the point
+//!   becomes an ordinary row.
+//! - A **note** (a field of [`Notes`]) is a fact about the whole log, such as its start offset or its newest
+//!   leader epoch. A later note replaces an earlier note of the same kind.
+//!
+//! Each line consists of a CRC-32C in 8 hex digits, a space, and the JSON that the CRC covers. The first line
+//! is the [`Header`], and each other line is a row or a set of notes. In this example, the CRCs and most
+//! fields are left out:
+//!
+//! ```text
+//! <crc> {"header":{"version":1,"topic_id":"...","stamp":"..."}}
+//! <crc> {"notes":{"epoch":3}}
+//! <crc> {"row":{"end":{"base_offset":100,"position":400,"offset":120,...},"epochs":[[3,100]],...}}
+//! <crc> {"row":{"end":{"base_offset":100,"position":600,"offset":130,...},"epochs":[[3,100]],...}}
+//! ```
+//!
+//! If the producer snapshot for offset 130 exists, the second row is a point. After a kill, recovery then
+//! begins to read segment 100 at position 600.
+//!
+//! A reader stops before the first bad line, so a file that is cut anywhere is still a true list. Readers
+//! ignore unknown fields. `partition_log/list_file.rs` reads and writes the file.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -17,12 +41,14 @@ use crate::format::index::{FileSum, IndexSums};
 
 const VERSION: u32 = 1;
 
-/// Says whose list this is. One with another header counts as empty.
+/// The first line of the list, which names the topic and the log directory's stamp. A list with any other
+/// header than the expected header counts as empty.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Header {
     version: u32,
     topic_id: TopicId,
-    /// The stamp in the run marker of the log directory.
+    /// The random value in the log directory's run marker, `ketcd-run`. A version of ketcd that does not
+    /// update the lists drops the stamp from the marker, so the lists that it leaves behind no longer count.
     stamp: Uuid,
 }
 
@@ -36,14 +62,18 @@ impl Header {
     }
 }
 
-/// Describes a segment up to a position.
+/// A line of `ketcd-segments` that describes one segment from its beginning up to a position, so that the
+/// segment can be continued from there without reading its batches.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Row {
+    /// The segment, and the position and the offset up to which the row describes it.
     pub end: SegmentEnd,
+    /// The lengths and checksums of the offset index and the time index for the batches up to `end`.
     pub indexes: IndexSums,
-    /// The leader epochs of these batches, and their start offsets. `leader-epoch-checkpoint` has only those of synced batches.
+    /// The leader epochs of the batches up to `end`, each with its start offset. The row needs them because
+    /// `leader-epoch-checkpoint` has only the epochs of synced batches.
     pub epochs: Vec<(i32, i64)>,
-    /// The sum of the `.txnindex` for these batches, if that is known.
+    /// The length and checksum of the `.txnindex` for the batches up to `end`, if they are known.
     pub aborted: Option<FileSum>,
 }
 
@@ -53,26 +83,32 @@ impl Row {
     }
 }
 
-/// Facts about the whole log. Each replaces the one in earlier lines, and may be lower than the true one.
+/// A line of `ketcd-segments` with facts about the whole log. A field that is set replaces the same field of
+/// earlier lines. A value may be lower than the true value, because the newest line may be lost.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct Notes {
-    /// It counts if its checkpoint is damaged.
+    /// The log start offset. This note counts if the checkpoint file is damaged or has a lower offset.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub log_start: Option<i64>,
-    /// The first offset that was never cleaned. Its checkpoint has no checksum.
+    /// The first offset that compaction has never cleaned. The cleaner's checkpoint file has this offset too,
+    /// but without a checksum.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub cleaned: Option<i64>,
     /// The offset after the last tombstone or marker that compaction has removed (rule F9).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed_end: Option<i64>,
-    /// The newest leader epoch, noted before its first batch.
+    /// The newest leader epoch. The writer notes it before it appends the first batch of that epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i32>,
-    /// The base offset of the last segment to which a follower has appended after a gap, noted before that.
+    /// The base offset of the last segment in which a follower has appended a batch after a gap in the
+    /// offsets. The follower notes it before that append.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub segment_with_gaps: Option<i64>,
-    /// Each line with an `epoch` must repeat this note. ketcd 0.6.0 does not keep it true, and ends it with the line that it writes before its
-    /// first append.
+    /// How far the leaders had compacted their logs when this replica copied from them.
+    ///
+    /// Each line with an `epoch` must repeat this note, or else the note ends. ketcd 0.6.0 does not know the
+    /// note and does not keep it true. That version writes a line with an `epoch` before its first append,
+    /// and so ends the note.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub clean_copy: Option<CleanCopy>,
 }
@@ -80,9 +116,10 @@ pub(crate) struct Notes {
 /// How far the leaders had compacted their logs when this replica copied its records from them (rule F9).
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct CleanCopy {
-    /// No record of this log is replaced, deleted or aborted by a record or marker before this offset, even by one that the log has not reached.
+    /// No record or marker before this offset replaces, deletes or aborts a record of this log. That also
+    /// holds for the offsets that this log has not reached yet.
     pub end: i64,
-    /// The epoch of the last leader that `end` allows for.
+    /// The epoch of the last leader whose compaction `end` takes into account.
     pub leader_epoch: i32,
 }
 
@@ -91,11 +128,13 @@ impl Notes {
         Line::Notes(self).encode()
     }
 
-    /// Whether compaction may have removed offsets from this log, or from the leader's log that it has copied.
+    /// Whether compaction may have removed offsets from this log, or from the leader's log that it has
+    /// copied.
     pub const fn allow_gaps(self) -> bool {
         self.cleaned.is_some() || self.segment_with_gaps.is_some()
     }
 
+    /// Combines this line with the notes of the `earlier` lines.
     fn or(self, earlier: Self) -> Self {
         let earlier_copy = if self.epoch.is_none() { earlier.clean_copy } else { None };
         Self {
@@ -132,19 +171,20 @@ impl Line {
     }
 }
 
-/// The rows of a list.
+/// The contents of a log's `ketcd-segments`: the rows that describe its segments, and its notes.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Rows {
-    /// By base offset and position. A later line replaces an earlier one.
+    /// The rows by base offset and end position. A later line replaces an earlier line with the same key.
     rows: BTreeMap<(i64, u32), Row>,
     pub notes: Notes,
-    /// The number of rows and notes in the file, including replaced ones.
+    /// The number of lines with rows or notes in the file, including the lines that later lines replace.
     pub lines: usize,
-    /// Whether the file has bytes that do not count.
+    /// Whether decoding stopped before the end of the file, at a bad line or at a wrong header.
     pub has_rest: bool,
 }
 
 impl Rows {
+    /// Decodes `file` up to its first bad line. The result is empty unless the file begins with `header`.
     pub fn decode(file: &[u8], header: Header) -> Self {
         let mut list = Self::default();
         for (number, line) in file.split_inclusive(|byte| *byte == b'\n').enumerate() {
@@ -177,11 +217,12 @@ impl Rows {
         self.rows.len()
     }
 
+    /// Returns the row that describes the segment `base_offset` up to exactly `position`.
     pub fn at(&self, base_offset: i64, position: u32) -> Option<&Row> {
         self.rows.get(&(base_offset, position))
     }
 
-    /// The rows of one segment, the newest first.
+    /// Returns the rows of one segment, beginning with the row that reaches furthest.
     pub fn of_segment(&self, base_offset: i64) -> impl Iterator<Item = &Row> {
         self.rows.range((base_offset, 0)..=(base_offset, u32::MAX)).rev().map(|(_, row)| row)
     }
@@ -190,13 +231,13 @@ impl Rows {
         self.rows.values()
     }
 
-    /// The last row whose batches are all within `offsets`.
+    /// Returns the last row whose batches are all within `offsets`.
     pub fn last_within(&self, offsets: Range<i64>) -> Option<&Row> {
         let candidates = self.rows.range((offsets.start, 0)..(offsets.end, 0));
         candidates.map(|(_, row)| row).rfind(|row| row.end.offset <= offsets.end)
     }
 
-    /// The row whose batches end at `offset`.
+    /// Returns the row whose batches end at `offset`, which is exclusive.
     pub fn ending_at(&self, offset: i64) -> Option<&Row> {
         let before = self.rows.range(..(offset, 0)).rev().map(|(_, row)| row);
         before.take_while(|row| row.end.offset >= offset).find(|row| row.end.offset == offset)

@@ -1,4 +1,7 @@
-//! Lists the files of a partition's directory.
+//! Lists the files in a partition's directory, and finds the log start offset that they imply.
+//!
+//! A [`Listing`] comes from the file system. It is not the *list*, the file `ketcd-segments`, whose rows
+//! [`super::list`] explains.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -17,18 +20,18 @@ const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, ".t
 /// The files of a partition's directory.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Listing {
-    /// Base offsets of the segments, ascending.
+    /// The base offsets of the segments, in ascending order.
     pub bases: Vec<i64>,
-    /// Offsets of the producer snapshots, ascending.
+    /// The offsets of the producer snapshots, in ascending order.
     pub snapshots: Vec<i64>,
-    /// Base offsets of the segments with an index of aborted transactions.
+    /// The base offsets of the segments that have a `.txnindex`, the index of aborted transactions.
     pub aborted: BTreeSet<i64>,
-    /// Names of files that an interrupted operation left behind.
+    /// The names of the files that an interrupted deletion, compaction or atomic write has left behind.
     pub left_behind: Vec<String>,
 }
 
 impl Listing {
-    /// `None` if there is no such directory.
+    /// Lists `directory`. Returns `None` if it does not exist.
     pub fn read(volume: &Volume, directory: &str) -> io::Result<Option<Self>> {
         let Some(entries) = volume.list(directory)? else { return Ok(None) };
         let mut listing = Self::default();
@@ -48,7 +51,11 @@ impl Listing {
         Ok(Some(listing))
     }
 
-    /// The log start offset. After a crash, the `recorded` one may be from before a deletion, which the list or renamed files prove.
+    /// Returns the log start offset. After a crash, the offset that is `recorded` in the checkpoint may date
+    /// from before a deletion of segments.
+    ///
+    /// The offset is raised only if `ketcd-segments` or a file that was renamed for deletion proves the
+    /// deletion. Otherwise a lost first segment would pass for a deleted segment.
     pub fn log_start(
         &self,
         volume: &Arc<Volume>,
@@ -68,7 +75,9 @@ impl Listing {
         let Some(last) = bases.filter(|base| *base < first).max() else { return Ok(recorded) };
         let path_of = |base| format!("{}{DELETED_SUFFIX}", SegmentFile::Log.path(directory, base));
         if may_have_gaps {
-            // The batches of a compacted segment do not tell where it ended. The cleaner renames files too, but replaces their rows.
+            // The batches of a compacted segment do not tell where it ended, so the rows must decide. The
+            // cleaner also renames files for deletion, but it replaces their rows. A renamed file that still
+            // matches its row was therefore deleted from the start of the log.
             let Some(row) = rows.last_within(0..first).filter(|row| row.end.offset > recorded) else {
                 return Ok(first);
             };
@@ -81,7 +90,8 @@ impl Listing {
             return Ok(first);
         }
 
-        // The file is removed only when the checkpoint has the new start offset.
+        // A renamed file is removed only when the checkpoint has the new start offset. So if the file is gone
+        // by now, there is nothing left to prove.
         let Some(map) = if_present(map_file(volume, &path_of(last)))? else { return Ok(recorded) };
         Ok(scan(&map, ScanOptions::known(last), |_, _| {})?.end.offset.clamp(recorded, first))
     }

@@ -1,4 +1,14 @@
-//! One segment of a log: a `.log` file, its map, its sparse index. Readers and the writer share it; reads of bytes take no lock.
+//! One segment of a log: its `.log` file, the memory map of that file, and its sparse indexes.
+//!
+//! Readers and the log's writer share a [`Segment`], and readers take no lock to read its bytes. The last
+//! segment of a log is *active* and takes the appends. A roll *seals* it, which gives its file the final
+//! size. A *position* counts bytes in the file, and an *offset* counts records.
+//!
+//! A reader runs on a thread that must not wait for the disk. A method that needs the disk therefore returns
+//! a [`BlockingIo`], which tells a storage thread what to do before the reader tries again.
+//!
+//! [`list`] explains the *rows* that describe a segment in the file `ketcd-segments`. [`judge`] explains how
+//! a segment is compared with its rows to find its *holes*, the ranges that are damaged or missing.
 
 pub(super) mod aborted;
 pub(super) mod end;
@@ -34,65 +44,78 @@ use super::error::{ReadError, Unusable};
 use super::format::file_names::SegmentFile;
 use super::format::index::OffsetEntry;
 
-/// Marks a largest timestamp that was not read yet.
+/// The value of a segment's largest timestamp until that timestamp has been read from the disk.
 const UNKNOWN: Millis = Millis::MIN;
-/// The maximum number of newly appended bytes that reads assume to be in memory, without a check.
+/// Reads assume that at most this many newly appended bytes are in the page cache, without asking the kernel.
 const HOT_BYTES: u32 = 1 << 20;
 /// A reader of new records within this distance of the log's end does not count as behind.
 const NEAR_END_BYTES: u32 = 32 << 20;
-/// The next segment's id. It wraps after four billion segments, when no cursor with an equal id exists any more.
+/// The id for the next segment. The counter wraps after four billion segments, and by then no reader's cursor
+/// refers to the earlier segment with the same id.
 static NEXT_ID: AtomicU32 = AtomicU32::new(0);
 
-/// A segment. Its end grows while it is active; after that it does not change until it is deleted.
+/// One segment of a log. Its end grows while it is active. Once it is sealed, its batches do not change, and
+/// only a truncation moves its end.
 #[derive(Debug, Default)]
 pub(super) struct Segment {
     base_offset: i64,
-    /// Distinguishes segments with the same base offset, before and after compaction.
+    /// Distinguishes segments with the same base offset, such as a segment and its compacted replacement.
     id: u32,
-    /// Another segment has replaced this one and uses its file names.
+    /// Whether another segment has replaced this segment and taken over its file names.
     replaced: AtomicBool,
-    /// End offset minus base offset in the high half, end position in the low half: one atomic value, so that they always match.
+    /// The end of the segment: the end offset minus the base offset in the high half, and the end position in
+    /// the low half. They share one atomic value, so that a reader always gets an offset and a position that
+    /// match.
     tail: AtomicU64,
     largest_timestamp: AtomicI64,
-    /// Positions from here on were written recently by this process, and need no check while they are in memory.
+    /// This process has recently written the batches from this position on, so they need no check for damage
+    /// while they stay in the page cache.
     written_from: AtomicU32,
-    /// Whether appends go to it. Unlike `sealed`, this needs no lock.
+    /// Whether appends go to this segment. Unlike `sealed`, this flag can be read without a lock.
     is_active: AtomicBool,
-    /// See [`Segment::expire_checks`].
+    /// The size of the segment at the last call of [`Segment::expire_checks`].
     size_at_last_expiry: AtomicU32,
-    /// Positions from here on were written in the last seconds: see [`Segment::expire_hot_bytes`].
+    /// The bytes from this position on were written in the last seconds, so the newest of them are assumed to
+    /// be in the page cache. [`Segment::expire_hot_bytes`] advances the position.
     hot_from: AtomicU32,
+    /// The size of the segment at the last call of [`Segment::expire_hot_bytes`].
     size_at_last_round: AtomicU32,
     map: ArcSwapOption<Map>,
     pub indexes: Indexes,
     aborted: Mutex<Aborted>,
-    /// See [`Segment::aborts_unconfirmed_before`].
+    /// The `.txnindex` may lack transactions whose abort markers are before this offset. See
+    /// [`Segment::aborts_unconfirmed_before`].
     aborts_unconfirmed_before: AtomicI64,
-    /// See [`Segment::are_aborts_compared`].
+    /// The offsets for which a reader has found that no aborted transaction is missing from the indexes. See
+    /// [`Segment::are_aborts_compared`].
     aborts_compared: Mutex<Range<i64>>,
+    /// The end of the segment according to its newest row in `ketcd-segments`, if that end is known.
     listed_end: Mutex<Option<SegmentEnd>>,
-    /// Open while the segment is active or has bytes that are not synced.
+    /// The `.log` file, which is open while the segment is active or has bytes that are not synced.
     file: Mutex<Option<Arc<DataFile>>>,
-    /// Open while a reader is behind in this segment. The log's directory keeps it open.
+    /// The handle for `sendfile`, which is open while a reader that is behind reads this segment. The log
+    /// directory owns the handle and decides when to close it.
     sendable_file: Mutex<Weak<SendableFile>>,
-    /// The log's high watermark on the disk, when this segment was last read ahead.
+    /// The high watermark that the checkpoint file had for this log when the segment was last read ahead.
+    /// Only records below it may be sent with `sendfile`.
     pub stored_high_watermark: AtomicI64,
-    /// The size of the file: the records, and zeros while the segment is active.
+    /// The size of the file. While the segment is active, that includes the zeros after the last batch.
     file_bytes: AtomicU32,
     /// Whether an extension of the file is queued or running.
     extending: AtomicBool,
-    /// Whether the last extension has reserved its space.
+    /// Whether the last extension of the file was asked to allocate its disk space at once.
     reserves: AtomicBool,
-    /// Whether the file has its final size. Locked while the size changes.
+    /// Whether the file must not be extended any more. The lock is held while the size of the file changes.
     sealed: Mutex<bool>,
-    /// Used since the last check of the map budget.
+    /// Whether the segment was used since the last call of [`Segment::close_if_unused`].
     used: AtomicBool,
-    /// Whether it is among the segments whose maps the log directory counts.
+    /// Whether the log directory counts this segment against its limit of memory maps.
     pub is_counted: AtomicBool,
     checked: Mutex<CheckedRanges>,
+    /// Held by the thread that checks batches of this segment for damage.
     checking: FairMutex<()>,
     pub read_ahead: SingleJob,
-    /// Whether the index was compared with all batches.
+    /// Whether the offset index has been compared with all batches of the segment.
     index_checked: AtomicBool,
     holes: ArcSwapOption<Vec<Hole>>,
 }
@@ -102,19 +125,21 @@ pub(super) struct Segment {
 pub(super) enum BlockingIo {
     /// The log's files must be opened.
     Open,
-    /// The segment must be opened.
+    /// This segment's file must be opened and mapped.
     Segment(Arc<Segment>),
-    /// A part of this index must be loaded.
+    /// A page of this index file of the segment must be loaded.
     Index(Arc<Segment>, SegmentFile, NotLoaded),
     /// These bytes of the map must be read into memory.
     Pages(Arc<Segment>, Range<u32>),
-    /// These batches must be checked, because this process did not write them recently.
+    /// The batches at these positions must be checked for damage, because this process did not write them
+    /// recently.
     Check(Arc<Segment>, Range<u32>),
+    /// The read has failed, so there is nothing to wait for.
     Failed(ReadError),
 }
 
 impl Segment {
-    /// Creates an active segment that continues after the batches that are `found`.
+    /// Creates an active segment whose appends continue after the batches that a scan has `found`.
     pub fn active(file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Self {
         let end = found.end;
         Self {
@@ -130,7 +155,8 @@ impl Segment {
         }
     }
 
-    /// Creates a sealed segment that ends at `position` and `end_offset` (exclusive). Does not access the file.
+    /// Creates a sealed segment that ends at `position` and `end_offset` (exclusive). Does not access the
+    /// file.
     pub fn sealed(base_offset: i64, position: u32, end_offset: i64) -> Self {
         Self {
             base_offset,
@@ -144,7 +170,8 @@ impl Segment {
         }
     }
 
-    /// As [`Segment::sealed`], for a segment whose batches were all `found`.
+    /// Creates a sealed segment from a scan that has `found` all its batches, so that its indexes and its
+    /// largest timestamp are known. `end_offset` is exclusive. Does not access the file.
     pub fn sealed_after(found: Scan, end_offset: i64) -> Self {
         let end = found.end;
         let indexes = Indexes::of(found);
@@ -170,12 +197,13 @@ impl Segment {
         self.replaced.store(true, Ordering::Release);
     }
 
-    /// Whether another segment uses the file names. The caller holds the lock `swapping` of [`super::Log`].
+    /// Whether another segment has taken over this segment's file names. The caller must hold the lock
+    /// `swapping` of [`super::Log`].
     pub fn is_replaced(&self) -> bool {
         self.replaced.load(Ordering::Acquire)
     }
 
-    /// End offset (exclusive) and end position, read atomically.
+    /// Returns the end offset (exclusive) and the end position. They are read atomically, so they match.
     pub fn tail(&self) -> (i64, u32) {
         let (relative, position) = unpack(self.tail.load(Ordering::Acquire));
         (self.base_offset + i64::from(relative), position)
@@ -189,19 +217,19 @@ impl Segment {
         self.tail().1
     }
 
-    /// The end in the form of an index entry.
+    /// Returns the end of the segment in the form of an entry of the offset index.
     pub fn relative_end(&self) -> OffsetEntry {
         let (relative_offset, position) = unpack(self.tail.load(Ordering::Acquire));
         OffsetEntry { relative_offset, position }
     }
 
-    /// Moves the end: readers may read the bytes before it from now on.
+    /// Moves the end of the segment. From now on, readers may read the bytes before `position`.
     pub fn publish(&self, end_offset: i64, position: u32) {
         // ORDER: the bytes are in the page cache before the end is published.
         self.tail.store(pack(end_offset - self.base_offset, position), Ordering::Release);
     }
 
-    /// The largest timestamp, or `None` if it must be read from the file first.
+    /// Returns the largest timestamp in the segment, or `None` if it must be read from the disk first.
     pub fn largest_timestamp(&self) -> Option<Millis> {
         let timestamp = self.largest_timestamp.load(Ordering::Relaxed);
         (timestamp != UNKNOWN).then_some(timestamp)
@@ -211,8 +239,9 @@ impl Segment {
         self.largest_timestamp.store(timestamp, Ordering::Relaxed);
     }
 
-    /// Whether nothing is left to prepare for a read of `range`. Only its last page is probed. A range that continues in the next segment is
-    /// not ready.
+    /// Whether a read of the positions in `range` needs no read-ahead: either the reader follows the appends
+    /// closely, or the batches are checked, in memory and open for `sendfile`. Only the last page of the
+    /// range is probed. A range that continues in the next segment is not ready.
     pub fn is_ready(&self, range: Range<u32>) -> bool {
         let end = range.end.min(self.size_bytes());
         let last_byte = end.saturating_sub(1) as usize..end as usize;
@@ -224,7 +253,7 @@ impl Segment {
                 && self.map.load().as_deref().is_some_and(|map| map.is_resident(last_byte)))
     }
 
-    /// The open file, if the segment is active or not synced.
+    /// Returns the open `.log` file, or `None` once the segment is sealed and synced.
     pub fn file(&self) -> Option<Arc<DataFile>> {
         self.file.lock().clone()
     }
@@ -237,22 +266,22 @@ impl Segment {
         *self.sendable_file.lock() = Arc::downgrade(file);
     }
 
-    /// Closes the file, when all its bytes are synced.
+    /// Closes the `.log` file. Call it only when all bytes of the file are synced.
     pub fn close_file(&self) {
         *self.file.lock() = None;
     }
 
-    /// Notes that the offset index is the one that a check of all batches has found.
+    /// Records that the offset index has been compared with all batches, so that searches can trust it.
     pub fn note_index_checked(&self) {
         self.index_checked.store(true, Ordering::Release);
     }
 
-    /// Whether the segment is sealed.
+    /// Whether the file takes no more extensions. Waits while another thread changes the size of the file.
     pub fn is_sealed(&self) -> bool {
         *self.sealed.lock()
     }
 
-    /// Its end as of its newest row.
+    /// Returns the end of the segment according to its newest row in `ketcd-segments`, if that end is known.
     pub fn listed_end(&self) -> Option<SegmentEnd> {
         *self.listed_end.lock()
     }
@@ -272,7 +301,8 @@ impl Segment {
         self.map.load().is_some()
     }
 
-    /// Frees all that can be loaded again, unless the segment was used since the last call.
+    /// Frees the maps and whatever else can be loaded from the files again, unless the segment was used since
+    /// the last call. Returns whether the segment was closed.
     pub fn close_if_unused(&self) -> bool {
         if self.used.swap(false, Ordering::Relaxed) {
             return false;
@@ -280,7 +310,7 @@ impl Segment {
 
         self.unmap();
         index::unmap(&self.indexes.offsets);
-        // A segment without an open file has written all its other files.
+        // Once the `.log` file is closed, the indexes and the aborted transactions are in their files too.
         if self.file.lock().is_none() {
             self.indexes.free_stored();
             self.unload_aborted();
@@ -288,21 +318,26 @@ impl Segment {
         true
     }
 
-    /// Drops the maps; the next read makes new ones. Only this frees their page tables on every kernel. Slices that readers hold stay valid.
-    /// The small map of the offset index stays, because a fetch would have to wait for a storage thread to get it back.
+    /// Drops the maps of the `.log` file and of the time index, which is the only way to free their page
+    /// tables on every kernel. The next read maps the files again, and slices that readers hold stay valid.
+    ///
+    /// The small map of the offset index stays, because a fetch would have to wait for a storage thread to
+    /// get it back.
     pub fn unmap(&self) {
-        // A store is expensive, because it visits every thread.
+        // Load first: a store into an `ArcSwap` is expensive, because it visits every thread.
         if let Some(map) = self.map.load_full() {
             self.map.store(None);
-            // A stalled connection may keep the map for long.
+            // A stalled connection may keep the map alive for a long time, so release its pages now.
             map.unmap_pages();
         }
         index::unmap(&self.indexes.times);
     }
 
-    /// The map, at least `length` bytes long.
+    /// Returns a map of the `.log` file that is at least `length` bytes long. A new map covers `capacity`
+    /// bytes if that is more, so that it also serves later appends.
     ///
-    /// Errors: [`BlockingIo::Segment`] if the segment is closed; [`BlockingIo::Failed`] if it cannot be mapped.
+    /// Fails with [`BlockingIo::Segment`] if the file must be opened first, and with [`BlockingIo::Failed`]
+    /// if it cannot be mapped.
     pub fn map(self: &Arc<Self>, length: u32, capacity: u32) -> Result<Arc<Map>, BlockingIo> {
         if !self.used.load(Ordering::Relaxed) {
             self.used.store(true, Ordering::Relaxed);
@@ -324,12 +359,13 @@ impl Segment {
         self.is_among_last(NEAR_END_BYTES, position)
     }
 
-    /// Whether the bytes from `position` on were written so recently that they are in memory.
+    /// Whether the bytes from `position` on were written so recently that they are assumed to be in memory.
     fn is_hot(&self, position: u32) -> bool {
         self.is_among_last(HOT_BYTES, position)
     }
 
-    /// Whether `position` is among the last `bytes`, and was written in the last seconds.
+    /// Whether the segment is active, and `position` is among its last `bytes` and was written in the last
+    /// seconds.
     fn is_among_last(&self, bytes: u32, position: u32) -> bool {
         self.is_active.load(Ordering::Relaxed)
             && position >= self.hot_from.load(Ordering::Relaxed)
@@ -337,13 +373,14 @@ impl Segment {
             && position.saturating_add(bytes) >= self.size_bytes()
     }
 
-    /// To be called each second. Only the bytes that were appended since the last call are still assumed to be in memory.
+    /// Stops assuming that bytes are in memory, unless they were appended since the last call. Housekeeping
+    /// calls this each second.
     pub fn expire_hot_bytes(&self) {
         let size_before = self.size_at_last_round.swap(self.size_bytes(), Ordering::Relaxed);
         self.hot_from.store(size_before, Ordering::Relaxed);
     }
 
-    /// Returns [`BlockingIo::Pages`] if `range` is not in memory.
+    /// Fails with [`BlockingIo::Pages`] if reading the positions in `range` would wait for the disk.
     pub fn probe(self: &Arc<Self>, map: &Map, range: Range<u32>) -> Result<(), BlockingIo> {
         if self.is_hot(range.start) || map.is_resident(range.start as usize..range.end as usize) {
             return Ok(());
@@ -353,7 +390,7 @@ impl Segment {
 }
 
 fn pack(relative_offset: i64, position: u32) -> u64 {
-    // Records can be missing for more than 2^32 offsets between two segments.
+    // A segment ends where the next segment begins, and more than 2^32 offsets can be missing between them.
     let relative = relative_offset.clamp(0, i64::from(u32::MAX)).cast_unsigned();
     (relative << 32) | u64::from(position)
 }

@@ -1,4 +1,6 @@
-//! Recognises batches in bytes that may be damaged. Waits for the disk.
+//! Recognises batches in bytes that may be damaged, so that [`super::judge`] can find where the damage ends.
+//! A batch is *good* if its header can be parsed and its CRC is correct. The functions here wait for the
+//! disk.
 
 use std::io;
 use std::ops::Range;
@@ -9,39 +11,43 @@ use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, LOG_OVERHE
 use super::index::PAGE_BYTES;
 use super::scan::{next_position, read_ahead};
 
-/// Position of the magic byte in a batch.
+/// The position of the magic byte in a batch.
 const MAGIC_AT: usize = 16;
-/// The part of a small batch that is stored last: its magic byte, its leader epoch and most of its length. Never all zeros in a complete batch.
+/// The eight bytes of a small batch that an append stores last: most of its length, its leader epoch and its
+/// magic byte. They are never all zeros in a complete batch, so zeros there show an interrupted append.
 pub(crate) const STORED_LAST: Range<usize> = 9..MAGIC_AT + 1;
-/// The last bytes of a complete batch: hardly ever all zeros.
+/// The number of bytes at the end of a batch that [`is_torn`] examines. In a complete batch, they are hardly
+/// ever all zeros.
 const TAIL_BYTES: usize = 8;
 
-/// The header at `position`, if it can be parsed. Its batch may be damaged.
+/// Returns the header at `position`, if it can be parsed. The rest of the batch may be damaged.
 pub(crate) fn header_at(map: &Map, position: u32) -> Option<BatchHeader> {
     let start = position as usize;
     BatchHeader::parse(map.get(start..start + BATCH_HEADER_BYTES)?).ok()
 }
 
-/// The header at `position`, if its batch has the right checksum.
+/// Returns the header at `position`, if its batch is complete and has the correct CRC.
 pub(super) fn good_batch(map: &Map, position: u32) -> io::Result<Option<BatchHeader>> {
     let Some(header) = header_at(map, position) else { return Ok(None) };
     Ok(has_checksum_of(map, position..next_position(position, &header), &header)?.then_some(header))
 }
 
-/// Whether `bytes` are a batch with the checksum in `header`, whatever length that has.
+/// Whether `bytes` are a batch with the CRC in `header`. The length in `header` is ignored, because it may be
+/// the damaged field.
 fn has_checksum_of(map: &Map, bytes: Range<u32>, header: &BatchHeader) -> io::Result<bool> {
     let bytes = bytes.start as usize..bytes.end as usize;
     if bytes.len() < BATCH_HEADER_BYTES || bytes.end > map.len() {
         return Ok(false);
     }
 
-    // Callers read the next header too.
+    // Load the next header too, because the callers read it.
     map.populate(bytes.start..map.len().min(bytes.end + BATCH_HEADER_BYTES))?;
     let batch_length = i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
     Ok(BatchHeader { batch_length, ..*header }.verify_crc(map.get(bytes).unwrap_or_default()).is_ok())
 }
 
-/// The position and the header of the first good batch within `offsets` after the bad one at `bad`.
+/// Returns the position and the header of the first good batch within `offsets` that follows the bad batch at
+/// the position `bad`.
 pub(super) fn next_good_batch(
     map: &Map,
     bad: u32,
@@ -50,7 +56,8 @@ pub(super) fn next_good_batch(
     let next = search(map, bad as usize + 1, &offsets)?;
     let Some(((found, _), header)) = next.zip(header_at(map, bad)) else { return Ok(next) };
 
-    // The records of the bad batch may contain batches. They count only if its checksum shows that it ends before them.
+    // The value of a record may itself contain Kafka batches. So a batch that was found inside the bad batch
+    // counts only if the bad batch's CRC shows that it really ends there, and that its length is wrong.
     let end = next_position(bad, &header);
     if found >= end || has_checksum_of(map, bad..found, &header)? {
         return Ok(next);
@@ -58,12 +65,12 @@ pub(super) fn next_good_batch(
     search(map, end as usize, &offsets)
 }
 
-/// Tries each byte from `at` on.
+/// Returns the first good batch within `offsets`, trying each position from `at` on.
 fn search(map: &Map, mut at: usize, offsets: &Range<i64>) -> io::Result<Option<(u32, BatchHeader)>> {
     let mut present = at;
     while at + BATCH_HEADER_BYTES <= map.len() {
         present = read_ahead(map, present, at + BATCH_HEADER_BYTES)?;
-        // Most bytes are zeros: a batch can only begin where the magic byte is right.
+        // Skip quickly to the next magic byte, because most of the searched bytes are zeros.
         let last_start = present - BATCH_HEADER_BYTES;
         let magics = map.get(at + MAGIC_AT..last_start + MAGIC_AT + 1).unwrap_or_default();
         let Some(skipped) = magics.iter().position(|byte| *byte == MAGIC.cast_unsigned()) else {
@@ -80,7 +87,9 @@ fn search(map: &Map, mut at: usize, offsets: &Range<i64>) -> io::Result<Option<(
     Ok(None)
 }
 
-/// Damage may end inside of a base offset, so the next header must not contradict it.
+/// Returns the header at `position`, if its batch is good and lies within `offsets`. The damage may end
+/// inside this batch's base offset, which the CRC does not cover, so the next header must not contradict that
+/// offset.
 fn good_batch_within(map: &Map, position: u32, offsets: &Range<i64>) -> io::Result<Option<BatchHeader>> {
     let is_within =
         |header: BatchHeader| offsets.start <= header.base_offset && header.next_offset() <= offsets.end;
@@ -94,8 +103,9 @@ fn good_batch_within(map: &Map, position: u32, offsets: &Range<i64>) -> io::Resu
     }))
 }
 
-/// Whether the bytes at `position` can be a part of the batch for `offset`. A process that dies leaves the beginning of a batch up to the end
-/// of a page, or any of its bytes without [`STORED_LAST`].
+/// Whether the bytes at `position` can be an interrupted append of the batch with the base offset `offset`. A
+/// process that dies during an append leaves either the beginning of the batch up to the end of a page, or
+/// any of its bytes without [`STORED_LAST`].
 pub(super) fn is_torn(map: &Map, position: u32, offset: i64) -> bool {
     let are_zeros =
         |bytes: Range<usize>| map.get(bytes).is_none_or(|bytes| bytes.iter().all(|byte| *byte == 0));
@@ -103,7 +113,8 @@ pub(super) fn is_torn(map: &Map, position: u32, offset: i64) -> bool {
     let header = header_at(map, position).filter(|header| header.base_offset == offset);
     let end = start + header.map_or(BATCH_HEADER_BYTES, |header| header.size_bytes());
 
-    // The very last byte of most batches is a zero, because the last record has no headers.
+    // One zero at the end proves nothing: most batches end with a zero, because their last record has no
+    // headers.
     let last_page = (end - 1) / PAGE_BYTES * PAGE_BYTES;
     are_zeros(start + STORED_LAST.start..start + STORED_LAST.end)
         || are_zeros(last_page.max(end - TAIL_BYTES)..end)

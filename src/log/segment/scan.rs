@@ -1,4 +1,8 @@
-//! Scans the batches of a segment file: for recovery, and to rebuild indexes and producer state. Waits for the disk.
+//! Walks through the batches of a segment file, for recovery and to rebuild indexes and producer state. The
+//! functions here wait for the disk.
+//!
+//! A scan stops at the first invalid batch and reports why. [`super::judge`] decides whether that is damage.
+//! A scan can begin at a *row* of `ketcd-segments` ([`super::list`]) instead of the start of the file.
 
 use std::io;
 use std::sync::Arc;
@@ -12,27 +16,30 @@ use super::list::Row;
 use crate::format::file_names::SegmentFile;
 use crate::format::index::{IndexSums, OffsetEntry, TimeEntry};
 
-/// Bytes read ahead at a time.
+/// The number of bytes that a scan reads ahead at a time.
 const STRIDE_BYTES: usize = 4 << 20;
 
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ScanOptions {
-    /// Base offset of the segment, which the first batch must have unless `gaps`.
+    /// The base offset of the segment. The first batch must have this offset, unless `gaps` is set.
     pub base_offset: i64,
-    /// Batches from this offset on may not be synced: their CRC is checked, and an invalid one ends the scan.
+    /// Batches with offsets from this offset on may not have been synced, so the scan checks their CRC and
+    /// stops at a wrong CRC. Of earlier batches, it checks only the headers.
     pub verify_from: i64,
-    /// The last batch of the segment's newest row.
+    /// The last batch according to the segment's newest row. If the scan finds a batch with the same position
+    /// and CRC, that batch must also have the same end offset and leader epoch.
     pub listed: Option<LastBatch>,
     /// Whether offsets may be missing, as in a compacted log.
     pub gaps: bool,
-    /// No batch ends after this offset.
+    /// The scan stops at a batch that ends after this offset.
     pub end_offset: i64,
-    /// `index.interval.bytes`.
+    /// The topic's `index.interval.bytes`, for the indexes that the scan builds.
     pub interval_bytes: u32,
 }
 
 impl ScanOptions {
-    /// For a segment whose batches are synced and were checked before. Builds no index.
+    /// Returns the options for a segment whose batches are synced and were checked before. Such a scan checks
+    /// no CRC, allows gaps in the offsets, and builds no index.
     pub const fn known(base_offset: i64) -> Self {
         Self {
             base_offset,
@@ -58,18 +65,19 @@ impl ScanOptions {
     }
 }
 
-/// The result of a scan.
+/// What a scan has found so far. [`resume`] continues from it.
 #[derive(Debug, Clone)]
 pub(crate) struct Scan {
     /// The end of the last valid batch.
     pub end: SegmentEnd,
-    /// Epoch of the last valid batch, or -1.
+    /// The leader epoch of the last valid batch, or -1 if there is no such batch.
     pub epoch: LeaderEpoch,
-    /// The entries in the index files, which `index` and `times` continue.
+    /// The lengths and checksums of the entries that are already in the index files. `index` and `times` hold
+    /// the entries that follow them.
     pub stored: IndexSums,
     pub index: Vec<OffsetEntry>,
     pub times: Vec<TimeEntry>,
-    /// Why the scan ended early; `None` at zeros or at the end of the file.
+    /// Why the scan ended early. It is `None` if the scan reached zeros or the end of the file.
     pub stopped_by: Option<String>,
 }
 
@@ -85,14 +93,14 @@ impl Scan {
         }
     }
 
-    /// The beginning of a scan that knows nothing of the batches before `position`.
+    /// Returns the state for a scan that begins at `position` and knows nothing of the batches before it.
     pub fn within(base_offset: i64, position: u32) -> Self {
         let header_sum = (position == 0).then_some(0);
         let end = SegmentEnd { position, header_sum, ..SegmentEnd::of_empty(base_offset) };
         Self { end, ..Self::of_empty(base_offset) }
     }
 
-    /// The result that a scan up to `row` would have.
+    /// Returns the state that a scan would have at the end of `row`, without reading a batch.
     pub fn at(row: &Row) -> Self {
         let epoch = LeaderEpoch(row.end.last_batch.map_or(-1, |last| last.epoch));
         Self { end: row.end, epoch, stored: row.indexes, ..Self::of_empty(row.end.base_offset) }
@@ -107,14 +115,15 @@ impl Scan {
         self.epoch = LeaderEpoch(header.partition_leader_epoch);
     }
 
-    /// Adds the time index entry for the largest timestamp.
+    /// Adds the time index entry for the largest timestamp, unless the index already has that timestamp.
     pub fn finish_times(&mut self) {
         self.times.extend(self.end.next_time_entry());
     }
 }
 
-/// Scans the file in `map` while its batches are valid, and calls `each` for every batch, with its bytes. Those of a control batch are in
-/// memory.
+/// Scans the file in `map` up to its first invalid batch, and calls `each` with the header and the bytes of
+/// every valid batch. The bytes of a control batch are loaded into memory first. Touching the records of
+/// other batches may wait for the disk.
 pub(crate) fn scan(
     map: &Map,
     options: ScanOptions,
@@ -123,7 +132,8 @@ pub(crate) fn scan(
     scan_from(map, 0, options, each)
 }
 
-/// As [`scan`], from the batch at `position` on. Indexes of the segment then lack the batches before it.
+/// Scans the file in `map` from the batch at `position` up to the first invalid batch, and calls `each` for
+/// every valid batch. The indexes in the result lack the batches before `position`.
 pub(crate) fn scan_from(
     map: &Map,
     position: u32,
@@ -133,7 +143,8 @@ pub(crate) fn scan_from(
     resume(map, Scan::within(options.base_offset, position), options, each)
 }
 
-/// As [`scan`], after the batches that are `found` already. Reads none of those.
+/// Continues a scan after the batches that it has already `found`, without reading them again. Calls `each`
+/// for every further batch, up to the first invalid batch.
 pub(crate) fn resume(
     map: &Map,
     mut found: Scan,
@@ -174,14 +185,14 @@ pub(crate) fn resume(
     }
 }
 
-/// Maps the file of a segment, whole.
+/// Maps the whole `.log` file of a segment.
 pub(crate) fn map_segment(volume: &Arc<Volume>, directory: &str, base_offset: i64) -> io::Result<Map> {
     map_file(volume, &SegmentFile::Log.path(directory, base_offset))
 }
 
 pub(crate) fn map_file(volume: &Arc<Volume>, path: &str) -> io::Result<Map> {
     let file = volume.open_file(path)?;
-    // Positions have 32 bits.
+    // A position has 32 bits, so no batch can lie beyond the first 4 GiB.
     file.map(usize::try_from(file.size()?).unwrap_or(usize::MAX).min(u32::MAX as usize))
 }
 
@@ -198,7 +209,7 @@ pub(crate) fn index_of(
     Ok(found)
 }
 
-/// The position after the batch at `position`.
+/// Returns the position after the batch that begins at `position`.
 pub(crate) fn next_position(position: u32, header: &BatchHeader) -> u32 {
     position.saturating_add(u32::try_from(header.size_bytes()).unwrap_or(u32::MAX))
 }
@@ -208,7 +219,8 @@ fn stopped(mut found: Scan, reason: String) -> Scan {
     found
 }
 
-/// Checks that `header` continues the log: offsets are contiguous, epochs do not decrease (rule S8).
+/// Checks that the batch with `header` can follow the batches that were `found`: its offsets continue theirs,
+/// and its leader epoch is not lower (rule S8). The error is the reason, in words for an operator.
 pub(crate) fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions) -> Result<(), String> {
     let expected = found.end.offset;
     if !options.accepts_offsets(found.end.position, expected, header) {
@@ -222,7 +234,8 @@ pub(crate) fn continues(found: &Scan, header: &BatchHeader, options: ScanOptions
     Ok(())
 }
 
-/// Reads the bytes up to `needed` into memory, with read-ahead; returns the end of the loaded bytes.
+/// Makes sure that the bytes up to `needed` are in memory, given that the bytes up to `present` already are.
+/// If it must read, it reads [`STRIDE_BYTES`] more. Returns the new end of the bytes in memory.
 pub(crate) fn read_ahead(map: &Map, present: usize, needed: usize) -> io::Result<usize> {
     if needed <= present {
         return Ok(present);

@@ -1,4 +1,8 @@
-//! Finds batches in a segment: by its sparse index, and from there by their headers.
+//! Finds batches in a segment. The sparse offset index leads to a nearby batch, and the search walks from
+//! there through the batch headers.
+//!
+//! A search does not wait for the disk. It returns a [`BlockingIo`] if it needs a page that is not in memory.
+//! A *hole* is a damaged or missing range ([`super::holes`]).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -20,7 +24,9 @@ use crate::format::offset;
 const HEADER_BYTES: u32 = BATCH_HEADER_BYTES as u32;
 
 impl Segment {
-    /// The position of the batch or the hole with `offset`, or the end of the segment if all batches end before it.
+    /// Returns the position of the batch or the hole that contains `offset`. If compaction has removed that
+    /// batch, the result is the position of the next batch. If all batches end before `offset`, it is the end
+    /// of the segment.
     pub fn position_of(self: &Arc<Self>, map: &Map, offset: i64) -> Result<u32, BlockingIo> {
         let (end_offset, end_position) = self.tail();
         if offset >= end_offset {
@@ -32,7 +38,8 @@ impl Segment {
         self.walk(map, self.floor(offset)?, offset)
     }
 
-    /// The position from the index where a search for `offset` begins.
+    /// Returns the position at which a search for `offset` begins: the nearest index entry, or the end of the
+    /// last hole before `offset` if that is later.
     fn floor(self: &Arc<Self>, offset: i64) -> Result<u32, BlockingIo> {
         let relative = u32::try_from((offset - self.base_offset).max(0)).unwrap_or(u32::MAX);
         if relative == 0 {
@@ -42,7 +49,7 @@ impl Segment {
         Ok(floor.map_or(0, |entry| entry.position).max(self.end_of_holes_before(offset)))
     }
 
-    /// The last entry of one of this segment's indexes for which `holds` is true.
+    /// Returns the last entry of `index` for which `holds` is true. `index` must belong to this segment.
     pub fn floor_in<E: IndexEntry>(
         self: &Arc<Self>,
         index: &RwLock<Index<E>>,
@@ -51,7 +58,8 @@ impl Segment {
         index.read().floor(holds).map_err(|needed| BlockingIo::Index(Arc::clone(self), E::FILE, needed))
     }
 
-    /// The first batch at or after `position` that ends at or after `offset`.
+    /// Returns the position of the first batch from `position` on whose last offset is at least `offset`, or
+    /// the end of the segment.
     fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, BlockingIo> {
         let end_position = self.size_bytes();
         while position < end_position {
@@ -64,9 +72,12 @@ impl Segment {
         Ok(end_position)
     }
 
-    /// The position of the batch with `offset`, which must be in the segment. If index and headers do not lead to that batch, they
-    /// are checked first: base offsets have no checksum, and a wrong one could hide a batch. With `is_compacted` the batch may be
-    /// missing; then this returns the next one.
+    /// Returns the position of the batch that contains `offset`, which must be in the segment. With
+    /// `is_compacted`, that batch may be missing, and the result is then the position of the next batch.
+    ///
+    /// If the index and the headers do not lead to that batch, this asks for a check of the whole segment
+    /// first ([`BlockingIo::Check`]). Base offsets have no checksum, and a wrong base offset could hide a
+    /// batch.
     pub fn position_with(
         self: &Arc<Self>,
         map: &Map,
@@ -78,7 +89,8 @@ impl Segment {
         let (end_offset, end_position) = self.tail();
         let leads_there = position < end_position
             && self.header_at(map, position, end_position)?.base_offset <= offset.max(self.base_offset);
-        // A correct entry leads to a batch before the offset.
+        // A correct index entry leads to a batch before the offset. So a gap is believable only if the walk
+        // has passed a batch, or began at the start of the segment.
         let is_gap = is_compacted && (position > floor || floor == 0);
         if leads_there || is_gap || offset >= end_offset {
             return Ok(position);
@@ -93,12 +105,14 @@ impl Segment {
         match (is_certain, is_sealed) {
             (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),
             (true, true) => Ok(position),
-            // The index may have been loaded from a file.
+            // The batches are checked, but the index may come from a damaged file. Search without the index.
             (true, false) => self.walk(map, self.end_of_holes_before(offset), offset),
         }
     }
 
-    /// The last batch boundary at or before `limit`, searched from the boundary `from`, and the offset at that boundary.
+    /// Returns the last batch boundary at or before the position `limit`, and the offset at that boundary if
+    /// the search has read a header. The search begins no earlier than `from`, which must be a batch
+    /// boundary.
     pub fn boundary_before(
         self: &Arc<Self>,
         map: &Map,
@@ -122,7 +136,8 @@ impl Segment {
         Ok((position, next_offset))
     }
 
-    /// The header of the batch at `position`, a boundary before `end_position`.
+    /// Returns the header of the batch at `position`, which must be a batch boundary before `end_position`.
+    /// An invalid header, or a batch that reaches beyond `end_position`, is reported as damage.
     pub fn header_at(
         self: &Arc<Self>,
         map: &Map,
@@ -142,8 +157,9 @@ impl Segment {
         Ok(header)
     }
 
-    /// Checks that the batches in `chunk`, which begins at `position`, have the `offsets` for which they were read. A client can verify
-    /// everything else, but no checksum covers a base offset, and another program may have changed the file since the last check.
+    /// Checks that the batches in `chunk`, which begins at `position`, have the `offsets` for which they were
+    /// read. A client can verify everything else, but no checksum covers a base offset, and another program
+    /// may have changed the file since the last check.
     pub fn check_offsets(
         &self,
         mut chunk: &[u8],
@@ -177,7 +193,8 @@ impl Segment {
         })
     }
 
-    /// The whole batch at `position` and its header. May block on the disk.
+    /// Returns the header and all bytes of the batch at `position`, or `None` if no valid header is there or
+    /// the batch reaches beyond the segment. May wait for the disk.
     pub fn batch_at(&self, map: &Map, position: u32) -> Option<(BatchHeader, Bytes)> {
         let end = self.size_bytes() as usize;
         let start = position as usize;

@@ -1,4 +1,8 @@
-//! The ranges of a segment that were checked recently.
+//! Remembers which batches of a segment were recently checked for damage, so that each read does not check
+//! them again.
+//!
+//! A batch needs no check for a while after it was appended or checked, as long as it stays in the page
+//! cache.
 
 use std::ops::Range;
 use std::sync::atomic::Ordering;
@@ -8,16 +12,17 @@ use parking_lot::FairMutexGuard;
 
 use super::Segment;
 
-/// The most ranges per segment. With more readers at different positions, some ranges are checked again.
+/// The maximum number of checked ranges that a segment remembers. If more readers are at different positions,
+/// some batches are checked again.
 const RANGES_MAX: usize = 16;
 
-/// Disjoint ranges of positions, the newest one last.
+/// The positions of recently checked batches, as disjoint ranges. The newest range is last.
 #[derive(Debug, Default)]
 pub(crate) struct CheckedRanges(Vec<Range<u32>>);
 
 impl CheckedRanges {
-    /// Adds a range and merges it with adjacent and overlapping ones. It is never the one that is dropped, because a reader waits for
-    /// it.
+    /// Adds a range, and merges it with the ranges that it touches or overlaps. If there are too many ranges,
+    /// the oldest is dropped. The new range always stays, because a reader is waiting for it.
     pub fn add(&mut self, mut range: Range<u32>) {
         self.0.retain(|known| {
             let touches = known.start <= range.end && range.start <= known.end;
@@ -32,34 +37,38 @@ impl CheckedRanges {
         self.0.push(range);
     }
 
-    /// The first position from `start` on that is not checked.
+    /// Returns the first position from `start` on that is not checked.
     pub fn end_from(&self, start: u32) -> u32 {
         self.0.iter().rev().find(|known| known.contains(&start)).map_or(start, |known| known.end)
     }
 }
 
 impl Segment {
-    /// The batches in `range` from the first one that must be checked before it is read; `None` if all were recently appended or
-    /// checked.
+    /// Returns the part of `range` that begins with the first batch which must be checked before it is read.
+    /// Returns `None` if all batches in `range` were recently appended or checked.
     pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
         let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
         (start < end).then_some(start..range.end)
     }
 
-    /// To be called periodically. All batches must be checked again, except those that were appended since the last call.
+    /// Makes all batches need a check again, except the batches that were appended since the last call.
+    /// Housekeeping calls this periodically.
     pub fn expire_checks(&self) {
         self.forget_checks(self.size_at_last_expiry.swap(self.size_bytes(), Ordering::Relaxed));
     }
 
-    /// To be called before `range` is loaded. If a part of it needs no check but was evicted, the disk may return other bytes than those
-    /// that were checked. Then all batches must be checked again, because Linux loads more than it is asked for.
+    /// Forgets all checks of the segment if a part of `range` needs no check but has left the page cache.
+    /// Call this before `range` is loaded.
+    ///
+    /// The disk may return other bytes than the bytes that were checked. That concerns more than `range`,
+    /// because Linux loads more than it is asked for.
     pub fn forget_checks_if_evicted(&self, map: &Map, range: Range<u32>) {
         let end = self.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
         if !map.is_resident(range.start as usize..end as usize) {
             self.forget_checks(self.size_bytes());
         } else if !self.is_active.load(Ordering::Relaxed) {
-            // Nothing keeps the last appends of a sealed segment in memory either.
+            // Nothing keeps the last appends of a sealed segment in memory, so they need a check from now on.
             self.written_from.fetch_max(self.size_bytes(), Ordering::Relaxed);
         }
     }
@@ -69,7 +78,8 @@ impl Segment {
         self.written_from.fetch_max(written_before, Ordering::Relaxed);
     }
 
-    /// Waits until no other thread checks batches of this segment: it may check the same ones.
+    /// Waits until no other thread checks batches of this segment. That thread may be checking the same
+    /// batches, so ask [`Segment::unchecked`] again afterwards.
     pub fn begin_check(&self) -> FairMutexGuard<'_, ()> {
         self.checking.lock()
     }
