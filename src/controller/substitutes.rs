@@ -1,5 +1,10 @@
-//! Records in a partition which of its replicas the controller has moved automatically, so that any later controller can move them
-//! back. Pure.
+//! Records which replicas of a partition the controller has moved without being asked, so that any later
+//! controller can move them back. This file does no I/O.
+//!
+//! A *substitute* is a broker that has a replica in place of a broker that was gone. For example, a partition
+//! is on brokers 1, 3 and 5, and broker 5 stays away. The controller moves the partition to 1, 3 and 2, and
+//! stores "2 replaces 5" in the partition's record in etcd. If broker 2 is later drained to broker 4, the
+//! entry "4 replaces 5" is added. When broker 5 returns, the controller knows which replica to move back.
 
 use std::collections::BTreeSet;
 
@@ -7,18 +12,25 @@ use ketcd_base::types::BrokerId;
 use ketcd_metadata::image::PartitionImage;
 use ketcd_metadata::keys::{OriginalAssignment, Substitute};
 
-/// The replicas of a partition before its reassignment.
+/// Returns the replicas that a partition had before its running reassignment, or all its replicas if no
+/// reassignment is running.
 pub fn original_replicas(state: &PartitionImage) -> Vec<BrokerId> {
     state.replicas.iter().copied().filter(|id| !state.adding.contains(id)).collect()
 }
 
-/// The replicas of a partition after its reassignment.
+/// Returns the replicas that a partition will have after its running reassignment, or all its replicas if no
+/// reassignment is running.
 pub fn target_replicas(state: &PartitionImage) -> Vec<BrokerId> {
     state.replicas.iter().copied().filter(|id| !state.removing.contains(id)).collect()
 }
 
-/// What to record when the controller moves the replicas of `before` to `target`, or cancels their move (`None`). `is_unasked`: nobody has
-/// asked to move the replicas of this broker. The old substitutes stay in the record, because the move may be cancelled.
+/// Returns the substitutes to store in the partition record when the controller moves the partition `before`
+/// to the replicas `target`. A `target` of `None` cancels the running move. The result is `None` if there are
+/// no substitutes.
+///
+/// `is_unasked` tells whether a broker's replicas are moved although nobody has asked for that. Only such a
+/// broker gets a new substitute. The earlier substitutes stay in the result, because the move may be
+/// cancelled.
 pub fn displaced(
     before: &PartitionImage,
     target: Option<&[BrokerId]>,
@@ -29,7 +41,8 @@ pub fn displaced(
     let mut substitutes: BTreeSet<_> =
         before.substitutes(&original).chain(before.substitutes(&present)).collect();
     let target = target.unwrap_or(&present);
-    // A plan puts a new replica at the position of the one that it replaces.
+    // The controller's plan puts a new replica at the position of the replica that it replaces, so the
+    // removed and the added replicas pair up in order.
     let removed = present.iter().filter(|id| !target.contains(id));
     for (&from, &id) in removed.zip(target.iter().filter(|id| !present.contains(id))) {
         let earlier = before.substitutes(&present).find(|one| one.id == from).map(|one| one.replaces);
@@ -54,7 +67,8 @@ mod tests {
         PartitionImage { replicas: ids(replicas), ..PartitionImage::default() }
     }
 
-    /// The state after a complete move of the controller, while the brokers `gone` are gone.
+    /// Returns the partition after the controller has completed a move to `target`, while the brokers in
+    /// `gone` are away.
     fn moved(before: &PartitionImage, target: &[i32], gone: &[i32]) -> PartitionImage {
         let displaced = displaced(before, Some(&ids(target)), |id| gone.contains(&id.get()));
         PartitionImage { displaced, ..on(target) }

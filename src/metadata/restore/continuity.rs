@@ -1,4 +1,27 @@
-//! Decides whether etcd continues what a broker has seen (rule E13), for its start and for its watch. Pure.
+//! Decides whether the metadata in etcd continues what a broker has seen (rule E13). A broker asks at its
+//! start, and after each full read of its watch. This file does no I/O.
+//!
+//! [`classify`] compares two images, which are snapshots of all metadata: `known` is what the broker has
+//! seen, and `fresh` is what etcd has now.
+//!
+//! # Example
+//!
+//! At revision 30, an operator raises a topic's `retention.ms` from one hour to one week, and the broker sees
+//! that change. Then etcd is restored from a snapshot that ends at revision 20, and its revision is bumped to
+//! 1,000.
+//!
+//! The revision alone looks like progress. But etcd's raft log shows the restore ([`super::detection`]), so
+//! [`Evidence::snapshot_end`] is 20. The broker knows a value from revision 30 that the snapshot lacks, so
+//! the result is [`Continuity::Refused`]. Had the broker followed etcd, it would have deleted all records
+//! older than an hour.
+//!
+//! | if instead | the result is |
+//! |---|---|
+//! | `etcd.accept.rollback` is set | [`Continuity::Accepted`] |
+//! | the operator has since run `ketcd meta restore` | [`Continuity::Replaced`] |
+//! | the snapshot ends at revision 30, and so has the change | [`Continuity::Restored`] |
+//! | etcd was not restored, but `etcdctl` deleted the topic's settings | [`Continuity::LacksKeys`] |
+//! | etcd was not restored, and only has later changes | [`Continuity::Continues`] |
 
 use std::collections::BTreeSet;
 
@@ -16,31 +39,42 @@ use crate::keys::{Key, UNFINISHED};
 /// How the metadata in etcd relates to what a broker has seen.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Continuity {
+    /// Nothing contradicts what the broker has seen, so the broker follows etcd.
     Continues,
-    /// Another program has deleted settings or whole topics. The broker holds the settings and the names (rule E16).
+    /// Another program has deleted the keys of settings or of whole topics. The broker writes the settings
+    /// back as held values, and keeps the topics' names from being created automatically (rule E16).
     LacksKeys(Vec<Difference>),
-    /// It comes from a snapshot that lacks nothing. The broker marks it as restored.
+    /// etcd was restored from a snapshot that lacks no value which the broker has seen. The broker marks the
+    /// metadata as restored, so that the replicas' logs decide who leads.
     Restored,
-    /// It is older, and `etcd.accept.rollback` is set. The broker begins a new generation.
+    /// etcd has lost changes, and `etcd.accept.rollback` is set. The broker begins a new generation of the
+    /// metadata.
     Accepted,
-    /// An operator has decided for it. The broker holds the safer values of what the operator has not seen (rule E16).
+    /// An operator has begun a later generation of the metadata, as `ketcd meta restore` does. Where that
+    /// undoes a change which the operator has not seen, the broker holds the safer value (rule E16).
     Replaced,
+    /// The broker must not use this metadata, for the reason in the error.
     Refused(MetadataError),
 }
 
-/// What a broker knows beside the two images.
+/// What a broker knows about etcd apart from the two images that [`classify`] compares.
 #[derive(Debug, Clone)]
 pub struct Evidence {
-    /// Set if etcd's raft log shows a restore that no broker has marked yet.
+    /// The last revision that comes from the snapshot, if etcd's raft log shows a restore that no broker has
+    /// marked in the cluster record yet.
     pub snapshot_end: Option<i64>,
+    /// Whether etcd's history has the last write that the broker has seen.
     pub last_write: InHistory,
-    /// An earlier refusal that still stands. That of a rollback also outlasts a restart.
+    /// The reason for which the broker has refused etcd earlier, if that refusal still stands. The refusal of
+    /// a rollback also outlasts a restart of the broker.
     pub refusal: Option<MetadataError>,
-    /// The watch has shown that keys of these topics were deleted while the topics were in use.
+    /// The topics whose keys were deleted while they were in use, as the watch has shown.
     pub with_deleted_keys: BTreeSet<TopicId>,
+    /// Whether `etcd.accept.rollback` is set.
     pub accepts_rollback: bool,
 }
 
+/// Decides how `fresh`, the metadata in etcd now, relates to `known`, the metadata that the broker has seen.
 pub fn classify(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence) -> Continuity {
     if fresh.restored_revision == UNFINISHED {
         return Continuity::Refused(MetadataError::BeingReplaced);
@@ -63,9 +97,10 @@ pub fn classify(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence)
     }
 }
 
-/// Whether the events that lead from `known` to `next` need a full read and [`classify`].
+/// Whether the watch events that lead from `known` to `next` look like a restore or a deletion by another
+/// program. The broker must then read all keys again and call [`classify`].
 pub fn is_in_doubt(known: &ClusterImage, next: &ClusterImage) -> bool {
-    // Without the cluster's record, the absence of other keys says nothing about topics and settings.
+    // If the cluster record is gone, the absence of other keys says nothing about topics and settings.
     let has_lost_cluster =
         known.revision_of(&Key::Cluster).is_some() && next.revision_of(&Key::Cluster).is_none();
     has_lost_cluster
@@ -73,6 +108,7 @@ pub fn is_in_doubt(known: &ClusterImage, next: &ClusterImage) -> bool {
         || !deleted_keys::settings(known, next).is_empty()
 }
 
+/// Returns the reason to refuse `fresh`, if there is any.
 fn objection(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence) -> Option<MetadataError> {
     if let Some(error) = contradiction(known, fresh, evidence.snapshot_end) {
         return Some(error);
@@ -83,7 +119,8 @@ fn objection(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence) ->
 
     match evidence.last_write {
         InHistory::Found => None,
-        // For a snapshot, the comparison has shown that the missing writes do not matter.
+        // A missing write counts only if etcd is not known to come from a snapshot. For a snapshot,
+        // `contradiction` has compared the values, and has shown that the missing writes do not matter.
         InHistory::Missing { revision } if evidence.snapshot_end.is_none() => {
             let lost = format!("lacks the change of revision {revision}, which this node has seen");
             Some(MetadataError::ChangeRolledBack { lost })
@@ -116,7 +153,7 @@ mod tests {
         Evidence { refusal: Some(MetadataError::RolledBack { seen: 30, now: 20 }), ..with(last_write) }
     }
 
-    /// For an etcd whose revision has passed the one that the broker has seen.
+    /// Classifies an etcd that is at revision 40, for a broker that has seen revision 30.
     fn overtaken(evidence: &Evidence) -> Continuity {
         classify(&image(0, 30), &image(0, 40), evidence)
     }

@@ -1,4 +1,7 @@
-//! Finds keys that another program has deleted: their absence is no decision of the cluster, and does not mean the defaults. Pure.
+//! Finds keys that another program, such as `etcdctl`, has deleted. The cluster has not decided to remove
+//! them, so a missing key must not be taken to mean the default settings. This file does no I/O.
+//!
+//! `known` is the image of the metadata that the broker has seen, and `fresh` is the image that etcd has now.
 
 use std::collections::BTreeSet;
 
@@ -11,7 +14,9 @@ use crate::error::MetadataError;
 use crate::image::ClusterImage;
 use crate::keys::{ConfigEntity, Key};
 
-/// The settings whose keys `fresh` lacks, although no broker can have deleted them. Linear in the changes.
+/// Returns the settings whose keys `fresh` lacks, although no broker can have deleted them: brokers only
+/// empty such keys. Finds nothing while a broker of an earlier version is registered, because those versions
+/// do delete the keys. The cost is linear in the number of changes.
 pub fn settings(known: &ClusterImage, fresh: &ClusterImage) -> Vec<Difference> {
     let has_earlier_version =
         known.brokers.values().chain(fresh.brokers.values()).any(|live| !live.keeps_empty_keys);
@@ -43,14 +48,16 @@ fn should_have_key(known: &ClusterImage, fresh: &ClusterImage, entity: &ConfigEn
         return false;
     }
 
-    // The key goes with the deletion of its topic, which may have been undone since.
+    // Deleting a topic also deletes the key with its settings, and the topic may have been undeleted since.
+    // So the key must exist only if the topic's own key is unchanged.
     let ConfigEntity::Topic(name) = entity else { return true };
     fresh
         .topic(name.as_str())
         .is_some_and(|topic| known.revision_of(&Key::TopicById(topic.id)) == Some(topic.mod_revision))
 }
 
-/// Those of the topics `with_deleted_keys` that `fresh` lacks altogether, and whose names are neither in use nor held.
+/// Returns a difference for each topic in `with_deleted_keys` that `fresh` lacks altogether, unless its name
+/// is in use again or is already kept free ([`held`]).
 pub fn topics(
     known: &ClusterImage,
     fresh: &ClusterImage,
@@ -69,7 +76,8 @@ pub fn topics(
         .collect()
 }
 
-/// The error for a topic that has lost one of its two keys. No command could use or delete it.
+/// Returns an error if a topic has lost one of its two keys, the key for its id or the key for its name. No
+/// command could use or delete such a topic.
 pub fn half_of_topic(known: &ClusterImage, fresh: &ClusterImage) -> Option<MetadataError> {
     let was_whole = |key: &Key| match key {
         Key::TopicByName(name) => known.topic_names.contains_key(name),
@@ -79,7 +87,8 @@ pub fn half_of_topic(known: &ClusterImage, fresh: &ClusterImage) -> Option<Metad
     Some(MetadataError::ChangeRolledBack { lost: format!("lacks the key {key}") })
 }
 
-/// Each topic in use has a key for its id and one for its name. Returns those that are missing beside the other.
+/// Returns the missing keys of the topics that have only one of their two keys. Each topic in use must have a
+/// key for its id and a key for its name.
 pub fn missing_halves(image: &ClusterImage) -> impl Iterator<Item = Key> {
     let without_id = image.topic_names.values().filter(|id| !image.topics.contains_key(*id));
     let without_name =

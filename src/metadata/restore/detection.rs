@@ -1,9 +1,16 @@
-//! Detects that etcd was restored from a backup (rule E13), also if its revision is higher than before.
+//! Detects that etcd was restored from a snapshot (rule E13), even if its revision is higher than before.
 //!
-//! The *lead* of etcd's raft log is its index minus the revision: the number of its entries that changed no key. An entry raises the revision
-//! by one at most, so the lead never decreases. A restore from a snapshot starts a new raft log but keeps the revision, or raises it: the lead
-//! falls below the one in the cluster's record, and each broker compares the metadata with what it has seen ([`super::history`]). The first
-//! that has seen no later changes writes [`ClusterValue::restored_revision`]. Then all brokers know which records come from the backup.
+//! The *lead* of etcd's raft log is its index minus etcd's revision, which counts the entries that changed no
+//! key. An entry raises the revision by at most one, so the lead never decreases. A restore from a snapshot
+//! starts a new raft log, but keeps the revision or raises it. The lead then falls below the lead that is
+//! stored in the cluster record, the value of the key `cluster`.
+//!
+//! For example, etcd is at raft index 540 and revision 500, and the cluster record stores the lead 40. After
+//! a restore, the index is 5 and the revision is still 500, so the lead is -495.
+//!
+//! Each broker that sees this compares the metadata with what it has seen ([`super::history`]). The first
+//! broker that has seen no later changes writes [`ClusterValue::restored_revision`]. From then on, all
+//! brokers know which partition records come from the snapshot.
 
 use std::path::Path;
 
@@ -18,8 +25,9 @@ use crate::etcd::client::Connector;
 use crate::keys::{ClusterValue, Key, Keys};
 use crate::txn::{Guard, GuardedTxn, TxnOutcome};
 
-/// How far the lead in the cluster's record may fall behind. Entries after a restore hide it once they are as many as the revisions of the backup
-/// and this lead together.
+/// How far the lead in the cluster record may fall behind the real lead before a broker updates it. A higher
+/// stored lead keeps a restore visible for longer: the restore is hidden once the new raft log has as many
+/// entries without a change as the snapshot's revision and the stored lead together.
 const LEAD_STEP: i64 = 1_000;
 
 /// The position of an etcd server in its raft log. `index` was read after `revision`.
@@ -29,12 +37,13 @@ struct RaftPosition {
     revision: i64,
 }
 
-/// Bounds of the present lead of etcd's raft log. Both are exact while no client writes.
+/// The bounds of the present *lead* of etcd's raft log, which is its index minus etcd's revision. etcd does
+/// not report the two atomically, so the bounds are equal only while no client writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct IndexAheadOfRevision {
-    /// The lead is not lower: this may be stored.
+    /// The lower bound of the lead, which is safe to store in the cluster record.
     pub at_least: i64,
-    /// The lead is not higher: this may be compared with a stored one.
+    /// The upper bound of the lead, which is safe to compare with a stored lead.
     at_most: i64,
 }
 
@@ -44,8 +53,12 @@ impl IndexAheadOfRevision {
         self.at_most < then
     }
 
-    /// The last of the `revisions` of keys that come from the snapshot from which etcd was restored, as far as that can be told. Each later
-    /// change has an entry in the new raft log. If no broker has written since, the keys up to a revision that one has `seen` count too.
+    /// Estimates the last revision of the snapshot from which etcd was restored. Returns the highest of the
+    /// keys' `revisions` that is known to come from the snapshot, or 0.
+    ///
+    /// Each change after the restore has an entry in the new raft log, so the revision minus the raft index
+    /// is a lower bound for the revision at the restore. If no broker has written since the restore, the keys
+    /// up to a revision that a broker has `seen` come from the snapshot too. Otherwise `seen` must be 0.
     pub fn snapshot_end(self, revisions: impl Iterator<Item = i64>, seen: i64) -> i64 {
         let limit = self.at_most.saturating_neg().max(seen);
         revisions.filter(|revision| *revision <= limit).max().unwrap_or(0)
@@ -53,7 +66,8 @@ impl IndexAheadOfRevision {
 }
 
 impl Connector {
-    /// Changes the cluster's record, unless `change` returns `None`. Returns whether etcd has to be read again.
+    /// Replaces the cluster record by the result of `change`, unless that is `None`. Returns whether a write
+    /// was attempted, in which case the caller must read etcd again.
     pub(crate) async fn change_cluster(
         &self,
         keys: &Keys,
@@ -75,8 +89,8 @@ impl Connector {
         Ok(true)
     }
 
-    /// The lead of the raft log; `None` if the server does not show it. Call it after a linearizable read: the server may have been behind
-    /// before.
+    /// Returns the lead of etcd's raft log, or `None` if the server does not show it. Call this after a
+    /// linearizable read, because the server may have been behind the other members until then.
     pub(crate) async fn raft_lead(&self) -> Result<Option<IndexAheadOfRevision>, CallError> {
         let positions = self.call(|client: Client| async move {
             let mut client = client.maintenance_client();
@@ -101,14 +115,15 @@ impl Connector {
     }
 }
 
-/// What etcd shows of a restore.
+/// What etcd shows about a possible restore from a snapshot.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RestoreSigns {
     /// The present revision of etcd.
     pub revision: i64,
-    /// The present lead of its raft log, if known.
+    /// The present lead of etcd's raft log (its index minus the revision), if the server shows it.
     pub lead: Option<IndexAheadOfRevision>,
-    /// See [`IndexAheadOfRevision::snapshot_end`].
+    /// The last revision that comes from the snapshot, if etcd was restored. See
+    /// [`IndexAheadOfRevision::snapshot_end`].
     pub snapshot_end: i64,
 }
 
@@ -118,7 +133,8 @@ impl RestoreSigns {
         self.lead.zip(cluster.raft_lead).is_some_and(|(now, then)| now.is_after_restore(then))
     }
 
-    /// The next value of the cluster's record for a broker that has seen no change that etcd lacks, if the record has to change.
+    /// Returns the next value of the cluster record, if it must mark a restore or store a higher lead. Only a
+    /// broker that has seen no change which etcd lacks may write this value.
     pub fn next(&self, cluster: &ClusterValue) -> Option<ClusterValue> {
         if self.was_restored(cluster) {
             return Some(self.mark(cluster));
@@ -130,14 +146,15 @@ impl RestoreSigns {
         has_grown.then(|| ClusterValue { raft_lead: lead, ..cluster.clone() })
     }
 
-    /// The next value of the record if an operator accepts that etcd lacks changes. `newest`: the newest restore generation that is known.
+    /// Returns the next value of the cluster record when an operator accepts that etcd lacks changes. The
+    /// value begins a generation after `newest`, the newest restore generation that is known.
     pub fn accept(&self, cluster: &ClusterValue, newest: u32, now: Millis) -> ClusterValue {
         let mut next = self.mark(cluster);
         next.begin_generation(newest, now);
         next
     }
 
-    /// Marks all present keys as coming from a backup.
+    /// Returns a cluster record that marks all present keys as coming from a backup.
     fn mark(&self, cluster: &ClusterValue) -> ClusterValue {
         let raft_lead = self.lead.map(|lead| lead.at_least);
         let mut next = ClusterValue { restored_revision: self.revision, raft_lead, ..cluster.clone() };
@@ -147,13 +164,14 @@ impl RestoreSigns {
     }
 }
 
-/// The metadata as the broker with this first log directory has seen it last; `None` if it has no copy, or an unreadable one.
+/// Reads a broker's local copy of the metadata from its first log `directory`. Returns `None` if the copy is
+/// missing or unreadable.
 pub(crate) fn copy_in(directory: &Path) -> Option<Backup> {
     changes::read(&directory.join(FILE_NAME)).ok()??.ok()
 }
 
-/// Number of consecutive responses with an older state after which etcd is refused. Old servers sometimes
-/// return a stale read.
+/// The number of consecutive responses with an older state after which a broker refuses etcd. One response is
+/// not enough, because old etcd servers sometimes return a stale read.
 pub(crate) const STALE_READS_MAX: u32 = 5;
 
 #[cfg(test)]

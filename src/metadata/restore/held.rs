@@ -1,10 +1,20 @@
-//! Keeps the safer value where restored metadata would lose records or grant access, and no operator has confirmed that (rule E16).
+//! Keeps the safer value where restored metadata would lose records or grant access, and no operator has
+//! confirmed that (rule E16). Such a setting is *held*.
 //!
-//! A broker that knows more than the backup writes its own values into etcd before it uses the restored metadata, so they hold for all
-//! brokers. A [`Key::Held`] keeps each restored value until an operator confirms it, or changes that key.
+//! A broker that knows more than the backup writes its own values into etcd before it uses the restored
+//! metadata, so they apply to all brokers. A [`Key::Held`] keeps each restored value until an operator
+//! confirms it or changes the setting.
 //!
-//! A broker that was killed knows only its copy, which lacks the changes of its last seconds. If a name was given to a new topic after the
-//! backup, groups lose their offsets of the new topic.
+//! For example, the backup has a `retention.ms` of one hour for a topic, and a broker has seen it raised to
+//! one week. The broker writes one week back into the topic's settings, and stores the hour under `held/`.
+//! The hour applies only when an operator confirms it.
+//!
+//! The name of a topic that the restore has lost is held too: it is *kept free*, so that brokers do not
+//! create the topic again automatically.
+//!
+//! There are two limits. A broker that was killed knows only its local copy of the metadata, which lacks the
+//! changes of its last seconds. And if a name was given to a new topic after the backup, consumer groups lose
+//! their committed offsets for the new topic.
 
 use std::collections::BTreeMap;
 
@@ -16,7 +26,9 @@ use crate::image::{ClusterImage, ConfigEntity};
 use crate::keys::{HeldValue, Key, Keys, Record, Setting, TopicValue};
 use crate::txn::{Guard, GuardedTxn, batches};
 
-/// The changes that undo the harm among `lost`, the changes of `known` that `fresh` lacks. `source` names a file with the state `known`.
+/// Returns the etcd transactions that undo the harmful differences in `lost`, which are the changes that the
+/// image `known` has and the image `fresh` lacks. `source` tells the operator which file has the state
+/// `known`.
 pub(crate) fn hold(
     keys: &Keys,
     known: &ClusterImage,
@@ -44,7 +56,8 @@ pub(crate) fn hold(
 }
 
 impl HeldValue {
-    /// A name that is kept free has no topic, and so no key with settings.
+    /// Encodes `setting` as the value of `key`, or returns `None` if the key must be absent. A name that is
+    /// kept free has no topic, and so has no key with settings.
     fn encode(&self, key: &Key, setting: &Setting) -> Option<Vec<u8>> {
         if self.keeps_name_free { None } else { setting.encode(key) }
     }
@@ -55,23 +68,26 @@ enum Replacement {
     Deletion,
 }
 
-/// What replaces the restored value without a confirmation, because no operator could want that one.
+/// Returns what replaces the restored value for good, if no operator could want the restored value. Such a
+/// replacement waits for no confirmation.
 fn replacement(known: &ClusterImage, fresh: &ClusterImage, lost: &Difference) -> Option<Replacement> {
     match (&lost.key, &lost.harm) {
-        // Brokers would delete the logs of this topic. Without its key, they keep them as strays.
+        // The restored key marks a topic in use as deleted, so brokers would delete its logs. Without the
+        // key, they keep the logs as strays, which are set aside for an operator.
         (Key::TopicById(id), Some(Risk::TopicVanishes)) => {
             fresh.topics.contains_key(id).then_some(Replacement::Deletion)
         }
-        // The time of an earlier deletion may be over.
+        // The topic was deleted again after the backup. The time to undo the earlier deletion may be over, so
+        // the later deadline must stay.
         (Key::TopicById(id), None) if known.undo(*id).is_some() && fresh.topics.get(id)?.deleting => {
             let mut value = TopicValue::clone(known.topic_values.get(id)?);
             if let Some(undo) = &mut value.undo {
-                // Their broker epochs may be revisions of another etcd.
+                // The broker epochs in these ISRs may be revisions of another etcd.
                 undo.isrs.clear();
             }
             Some(Replacement::Value(Record::new(value).encode()))
         }
-        // Elections must wait for the logs of a broker that is newer than the backup.
+        // Elections must wait for the logs of a broker that joined the cluster after the backup.
         (Key::BrokerMeta(id), _) => {
             Some(Replacement::Value(Record::new(known.broker_meta.get(id)?.clone()).encode()))
         }
@@ -83,7 +99,8 @@ fn replacement(known: &ClusterImage, fresh: &ClusterImage, lost: &Difference) ->
     }
 }
 
-/// The restored values that wait for an operator, each with the safer one.
+/// Returns the restored values that must wait for an operator, each with the safer value that applies until
+/// then.
 fn held_values(
     known: &ClusterImage,
     fresh: &ClusterImage,
@@ -125,7 +142,7 @@ fn held_values(
     held
 }
 
-/// Whether the name is one of those that Kafka keeps for its own topics.
+/// Whether the name begins with `__`, as the names of Kafka's internal topics do.
 fn is_reserved(name: &TopicName) -> bool {
     name.as_str().starts_with("__")
 }
@@ -134,8 +151,9 @@ fn config_key(name: &TopicName) -> Key {
     Key::Config(ConfigEntity::Topic(name.clone()))
 }
 
-/// Keeps the name of a topic that has vanished. A new topic would take the place of its committed offsets, and a new internal topic would lack
-/// those of all groups, or the open transactions.
+/// Returns the held value that keeps the name of a vanished topic free. A new topic with that name would take
+/// the place of the old topic in the groups' committed offsets. A new internal topic would lack the offsets
+/// of all groups, or the open transactions.
 fn free_name(what: &str, source: &str) -> HeldValue {
     HeldValue {
         restored: Setting::Config(BTreeMap::new()),
@@ -146,7 +164,9 @@ fn free_name(what: &str, source: &str) -> HeldValue {
     }
 }
 
-/// Keeps the names of users' topics that `backup` lacks, when it replaces `present`. To confirm that they vanish is no decision about their logs.
+/// Adds held values to `backup` that keep the names of the user topics free which vanish when `backup`
+/// replaces `present`. Names that are already kept free stay so. An operator who confirms that topics vanish
+/// has not yet decided about their logs.
 pub(crate) fn keep_names_free(backup: &mut Backup, present: &ClusterImage) {
     let restored = backup.image();
     let vanishing = present.topic_names.iter().filter(|(_, id)| restored.topic_by_id(**id).is_none());
@@ -163,7 +183,8 @@ pub(crate) fn keep_names_free(backup: &mut Backup, present: &ClusterImage) {
     }
 }
 
-/// Adds to the deletion of a topic, or of stray logs, that their name is not kept any longer.
+/// Extends `txn`, which deletes a topic or its stray logs, so that the topic's name is no longer kept free.
+/// The name of an internal topic is not released.
 pub(crate) fn release_name(
     txn: GuardedTxn,
     keys: &Keys,
@@ -176,7 +197,8 @@ pub(crate) fn release_name(
     txn.delete(keys.bytes(&Key::Held(Box::new(config_key(name)))))
 }
 
-/// Whether a restore has lost a topic with this name. An operator may have created another one since.
+/// Whether a restore, or a deletion of keys in etcd, has lost a topic with this name. An operator may have
+/// created another topic with the name since.
 pub fn has_vanished(image: &ClusterImage, name: &str) -> bool {
     let held = TopicName::new(name).ok().and_then(|name| image.held.get(&config_key(&name)));
     held.is_some_and(|value| value.keeps_name_free)
@@ -187,8 +209,9 @@ pub fn keeps_name_free(image: &ClusterImage, name: &str) -> bool {
     has_vanished(image, name) && image.topic(name).is_none()
 }
 
-/// The keys that still have the safer value instead of the restored one. The names of users' topics are not among them: an operator decides
-/// about those with their stray logs.
+/// Returns the held keys that still have the safer value instead of the restored value. The names of vanished
+/// user topics are not included, because an operator decides about those names together with the topics'
+/// stray logs.
 pub fn in_force(image: &ClusterImage) -> impl Iterator<Item = (&Key, &HeldValue)> {
     let held = image.held.iter().map(|(key, value)| (key, &**value));
     held.filter(move |(key, value)| {
@@ -202,7 +225,7 @@ pub fn in_force(image: &ClusterImage) -> impl Iterator<Item = (&Key, &HeldValue)
     })
 }
 
-/// The changes that put the restored values in the place of those that are [`in_force`].
+/// Returns the etcd transactions that replace each safer value that is [`in_force`] by its restored value.
 pub(crate) fn confirm(keys: &Keys, image: &ClusterImage) -> Vec<GuardedTxn> {
     batches(in_force(image).map(|(key, value)| {
         GuardedTxn::new(format!("restored value of {key}"))

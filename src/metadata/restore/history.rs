@@ -1,8 +1,15 @@
-//! Whether the metadata in etcd continues what a broker has seen (rule E13). Pure.
+//! Finds the changes that a broker has seen and etcd has lost (rule E13). This file does no I/O.
 //!
-//! Values show what differs ([`crate::backup::difference`]). Revisions show whether etcd has lost that change or made it later,
-//! for all kinds of keys alike. Each restore notes in the cluster's record up to which revision the new metadata continues the old
-//! ([`ClusterValue::history`]), so a broker that starts much later can still tell.
+//! `known` is the image of the metadata that the broker has seen, and `fresh` is the image that etcd has now.
+//! Their values show what differs ([`crate::backup::difference`]). Their revisions show whether etcd has lost
+//! a change or has made a later change, and they do so for all kinds of keys alike.
+//!
+//! For example, the broker has a key from revision 30, and etcd was restored from a snapshot that ends at
+//! revision 20. If etcd's value of that key is from revision 15, the change is lost. If it is from revision
+//! 1,005, someone has changed the key since the restore, and nothing is lost.
+//!
+//! Each restore records in the cluster record up to which revision the new metadata continues the old
+//! metadata ([`ClusterValue::history`]). So a broker that starts much later can still tell what was lost.
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 
@@ -14,27 +21,31 @@ use crate::image::ClusterImage;
 use crate::image::compare::older_record;
 use crate::keys::{ClusterValue, Key, Position};
 
-/// How many earlier states the cluster's record lists.
+/// The maximum number of earlier states that [`ClusterValue::history`] lists.
 const HISTORY_MAX: usize = 32;
 
 /// Where the history in etcd diverges from the history that a broker has seen.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Fork {
-    /// etcd has the changes that the broker has seen up to this revision, or an operator has given them up.
+    /// Up to this revision, etcd has the changes that the broker has seen, or an operator has given them up.
     common: i64,
-    /// A key that etcd has up to this revision and the broker lacks was deleted, and is back.
+    /// If etcd has a key from this revision or earlier and the broker lacks it, the key was deleted and the
+    /// restore has brought it back.
     restored: i64,
-    /// A key that etcd has above this revision was changed after all that the broker has seen.
+    /// If etcd has a key from a revision above this revision, the key was changed after everything that the
+    /// broker has seen.
     later: i64,
 }
 
 impl Fork {
-    /// The fork of an etcd that was just restored from its own snapshot, which has all changes up to `snapshot_end`.
+    /// Returns the fork for an etcd that was just restored from its own snapshot, which has all changes up to
+    /// the revision `snapshot_end`.
     const fn of_snapshot(snapshot_end: i64, known: &ClusterImage) -> Self {
         Self { common: snapshot_end, restored: known.revision, later: known.revision }
     }
 
-    /// The fork that the history in `fresh` shows; `None` if there was no restore since `known`, or none that lacks anything of it.
+    /// Returns the fork that the history in `fresh` shows. Returns `None` if there was no restore since
+    /// `known`, if the restore lacks nothing of `known`, or if `known` is older than the history reaches.
     fn in_history(known: &ClusterImage, fresh: &ClusterImage) -> Option<Self> {
         let position = known.position();
         let is_before_all = fresh.history.first().is_some_and(|first| position.restore() < first.restore());
@@ -49,13 +60,15 @@ impl Fork {
         (common < position.revision).then_some(Self { common, restored, later: i64::MAX })
     }
 
-    /// The differences that are changes which `known` has and `fresh` has lost.
+    /// Returns the differences between the two images that are changes which `known` has and `fresh` has
+    /// lost.
     fn lost(self, known: &ClusterImage, fresh: &ClusterImage, defaults: &TopicDefaults) -> Vec<Difference> {
         let is_lost = |key: &Key| match known.revision_of(key) {
             Some(written) => {
                 written > self.common && fresh.revision_of(key).is_none_or(|now| now <= self.later)
             }
-            // No revision shows when it was deleted. Another broker may have undone a part of the harm since.
+            // The broker lacks the key, and no revision shows when it was deleted. A held key counts whatever
+            // its revision, because another broker may have rewritten it to undo only a part of the harm.
             None => {
                 fresh.revision_of(key).is_some_and(|written| written <= self.restored)
                     || fresh.held.contains_key(key)
@@ -64,7 +77,8 @@ impl Fork {
 
         let mut differences = difference::between(known, fresh, defaults);
         differences.retain(|one| self.common < known.revision && is_lost(&one.cause));
-        // The settings of a topic that the broker lacks are unknown. They are not the defaults, which may delete more.
+        // If the broker lacks a topic, it does not know the topic's settings. It must not take them for the
+        // defaults, which may delete more records.
         differences.retain(|one| {
             let is_setting_of_unknown_topic =
                 matches!((&one.key, &one.cause), (Key::Config(_), Key::TopicById(id)) if known.is_gone(*id));
@@ -74,8 +88,8 @@ impl Fork {
     }
 }
 
-/// The changes of `known` that an operator's restore has lost; `None` if the two need no comparison. `has_refused`: the broker has refused a
-/// rollback before that restore.
+/// Returns the changes of `known` that an operator's restore has lost, or `None` if the two images need no
+/// comparison. `has_refused` means that the broker had refused a rollback before that restore.
 pub fn lost_in_restore(
     known: &ClusterImage,
     fresh: &ClusterImage,
@@ -89,7 +103,8 @@ pub fn lost_in_restore(
 
     let mut lost = fork.map(|fork| fork.lost(known, fresh, defaults)).unwrap_or_default();
     if has_refused {
-        // etcd has used the same revisions for other changes, so the history may name a state that only seems to be as new as `known`.
+        // After the rollback, etcd has used the same revisions for other changes. So the history may name a
+        // state that only seems to be as new as `known`, and every harmful difference counts.
         let whole = Fork { common: 0, restored: fresh.restored_revision, later: fresh.restored_revision };
         let mut harmful = whole.lost(known, fresh, defaults);
         harmful.retain(|one| one.harm.is_some() && !lost.contains(one));
@@ -98,16 +113,22 @@ pub fn lost_in_restore(
     Some(lost)
 }
 
-/// As much of a broker's copy as [`contradiction`] and [`Fork`] need. Without a restore that is little, also with many topics.
+/// Builds an image from as much of a broker's local `copy` of the metadata as [`contradiction`] and [`Fork`]
+/// need. Unless etcd was restored or lacks keys, that is only the keys that are newer in the copy than in
+/// `fresh`, which is cheap even with many topics.
 pub fn to_compare(copy: Backup, fresh: &ClusterImage, was_restored: bool) -> ClusterImage {
     let has_forked = was_restored || copy.position().restore() != fresh.position().restore();
     let lacks_keys = copy.has_settings_missing_in(fresh) || missing_halves(fresh).next().is_some();
-    // If safer values are held, the image is also written to a file from which an operator can restore all keys.
+    // If safer values are held, the image is also written to a file from which an operator can restore all
+    // keys. So it must be complete in these cases.
     if has_forked || lacks_keys { copy.image() } else { copy.image_above(fresh) }
 }
 
-/// What shows that `fresh` does not follow from `known`, although no operator has decided so: another etcd, or one that was restored from a
-/// backup. `snapshot_end`: it is known to be restored from a snapshot that ends there, and no broker has noted that in it yet.
+/// Returns the evidence that `fresh` does not follow from `known`, although no operator has decided so.
+/// Either etcd has another cluster, or it was restored from a backup that lacks changes.
+///
+/// `snapshot_end` is set if etcd is known to be restored from a snapshot that ends at this revision, and no
+/// broker has marked that in the cluster record yet.
 pub(super) fn contradiction(
     known: &ClusterImage,
     fresh: &ClusterImage,
@@ -147,8 +168,9 @@ pub(super) fn contradiction(
     older_record(known, fresh)
 }
 
-/// The differences of keys whose revision went back. Without a sign of a restore, a key that only one side has proves nothing: it may have
-/// been deleted since, or the watch has missed it.
+/// Returns the differences in keys whose revision is lower in `fresh` than in `known`. Without a sign of a
+/// restore, a key that only one image has proves nothing: the key may have been deleted since, or the watch
+/// may have missed it.
 fn with_older_revisions(known: &ClusterImage, fresh: &ClusterImage) -> Vec<Difference> {
     let is_older =
         |key: &Key| known.revision_of(key).zip(fresh.revision_of(key)).is_some_and(|(seen, now)| now < seen);
@@ -163,12 +185,12 @@ fn with_older_revisions(known: &ClusterImage, fresh: &ClusterImage) -> Vec<Diffe
 }
 
 impl ClusterValue {
-    /// The position at `revision` in the metadata that has this record.
+    /// Returns the position of `revision` in the metadata that has this cluster record.
     pub const fn position(&self, revision: i64) -> Position {
         Position { generation: self.restore_generation, restored_revision: self.restored_revision, revision }
     }
 
-    /// An image without keys, at `revision` of the metadata that has this record.
+    /// Returns an image without keys, at `revision` of the metadata that has this cluster record.
     pub(crate) fn outline(&self, revision: i64) -> ClusterImage {
         ClusterImage {
             cluster_id: self.cluster_id.as_str().into(),
@@ -179,10 +201,11 @@ impl ClusterValue {
         }
     }
 
-    /// Notes that the metadata continues these states, or that an operator has seen how it differs from them.
+    /// Records in the history that the metadata continues these `states`, or that an operator has seen how it
+    /// differs from them.
     pub fn continues(&mut self, states: impl IntoIterator<Item = Position>) {
         self.history.extend(states);
-        // Of the states between the same two restores, the latest one stays.
+        // Keep only the latest state between any two restores.
         self.history.sort_unstable_by(|a, b| b.cmp(a));
         self.history.dedup_by_key(|state| state.restore());
         self.history.truncate(HISTORY_MAX);
@@ -223,7 +246,7 @@ mod tests {
     }
 
     impl Etcd {
-        /// A cluster with the topic `t`, up to revision 10.
+        /// Returns a cluster with the topic `t`, whose last change is at revision 10.
         fn new() -> Self {
             Self(Default::default())
                 .with("cluster", 1, json!({"v": 1, "cluster_id": "c", "layout": 2, "created_ms": 0}))
@@ -255,7 +278,8 @@ mod tests {
             applied.image
         }
 
-        /// After `ketcd meta restore`, whose operator has seen the changes up to the revision `seen`.
+        /// Returns this etcd after `ketcd meta restore`, whose operator has seen the changes up to the
+        /// revision `seen`.
         fn restored(&self, seen: i64) -> Self {
             let history = json!([{"generation": 0, "restored_revision": 0, "revision": seen}]);
             let cluster = json!({
@@ -264,7 +288,7 @@ mod tests {
             self.with("cluster", 26, cluster)
         }
 
-        /// After a broker that knows `known` has held the safer values.
+        /// Returns this etcd after a broker that has seen `known` has written its safer values.
         fn held_by(&self, known: &ClusterImage) -> Self {
             let fresh = self.at(100);
             let mut etcd = self.clone();
@@ -285,7 +309,8 @@ mod tests {
         }
     }
 
-    /// States up to revision 20, each with a later one up to revision 30, in which it would be harmful to go back.
+    /// Returns pairs of a state up to revision 20 and a later state up to revision 30. Going back from the
+    /// later state to the earlier state would be harmful.
     fn harmful_losses() -> Vec<(Etcd, Etcd)> {
         let base = Etcd::new();
         let changed = |key, before, after| (base.with(key, 20, before), base.with(key, 30, after));
@@ -307,7 +332,7 @@ mod tests {
         ]
     }
 
-    /// As a broker reads its copy at the start.
+    /// Returns `known` as a broker would read it from its local copy at a start.
     fn copy_of(known: &ClusterImage, fresh: &ClusterImage, was_restored: bool) -> ClusterImage {
         to_compare(Backup::decode(&Backup::encode_image(known, 0)).unwrap(), fresh, was_restored)
     }
@@ -442,7 +467,8 @@ mod tests {
         assert!(contradiction(&Etcd::new().at(30), &snapshot.at(1_000), Some(12)).is_some());
     }
 
-    /// The topic as it is deleted, with an unlimited retention.
+    /// Returns the value of a deleted topic that can be undeleted until `until_ms`, and had unlimited
+    /// retention.
     fn kept_until(until_ms: i64) -> Value {
         let mut value = topic(true);
         value["undo"] = json!({"deleted_ms": 0, "until_ms": until_ms, "configs": {"retention.ms": "-1"}, "leader_epoch": 0, "kept_by": []});

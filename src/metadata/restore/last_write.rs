@@ -1,6 +1,9 @@
-//! The last write that a broker has seen, and whether etcd's history has it (rule E13).
+//! Remembers the last write to etcd that a broker has seen, and checks whether etcd's history has it
+//! (rule E13).
 //!
-//! If etcd's volume goes back, or a member that was behind becomes a new cluster, nothing else may show that once the revision has caught up.
+//! etcd can lose changes without being restored from a snapshot: its volume may be rolled back, or a member
+//! that was behind may become a new cluster. Once the revision has caught up again, the missing write may be
+//! the only sign of that.
 
 use etcd_client::GetOptions;
 use ketcd_base::types::checksum::crc32c;
@@ -12,9 +15,10 @@ use crate::image::apply::{Change, KeyEvent};
 use crate::keys::Keys;
 use crate::txn::Stored;
 
+/// Identifies the newest write to etcd that a broker has seen.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct LastWrite {
-    /// Without the prefix of the cluster.
+    /// The key that was written, without the cluster's prefix.
     key: String,
     pub revision: i64,
     value_crc: u32,
@@ -23,12 +27,12 @@ pub struct LastWrite {
 /// What etcd's history says about a [`LastWrite`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum InHistory {
-    /// Then etcd has all earlier changes too.
+    /// etcd has the write, and so it has all earlier changes too.
     Found,
-    Missing {
-        revision: i64,
-    },
-    /// The history is compacted, or the broker has seen no write since the last restore.
+    /// etcd lacks the write that the broker has seen at this revision.
+    Missing { revision: i64 },
+    /// Nothing can be said, because etcd has compacted its history, or because the broker has seen no write
+    /// since the last restore.
     Unknown,
 }
 
@@ -58,7 +62,7 @@ impl LastWrite {
 }
 
 impl Connector {
-    /// Reads the history only if the key has changed since.
+    /// Checks whether etcd has `write`. It reads etcd's history only if the key has changed since that write.
     pub(crate) async fn find_write(
         &self,
         keys: &Keys,

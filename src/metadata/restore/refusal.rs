@@ -1,6 +1,8 @@
-//! A broker that refuses a rollback tells those that have not seen the lost changes. They do not start, and remove no records (rule S16).
+//! Lets a broker that refuses a rollback of etcd warn the brokers that have not seen the lost changes. Those
+//! brokers then do not start, and remove no records (rule S16).
 //!
-//! It keeps a lease alive whose id all brokers can compute. A key would change the revisions by which brokers compare the restored metadata.
+//! The refusing broker keeps an etcd lease alive, whose id all brokers can compute. It does not write a key,
+//! because a write would change the revisions by which brokers compare the restored metadata.
 
 use std::time::Duration;
 
@@ -14,16 +16,18 @@ use crate::etcd::client::Connector;
 use crate::keys::{ClusterValue, Key, Keys};
 use crate::state_file::StateFile;
 
-/// The lease outlasts a restart of the broker that refuses.
+/// The lease's time to live in seconds, which is long enough to outlast a restart of the refusing broker.
 const TTL_S: i64 = 60;
 
-/// An operator's decision begins a new generation, for which the lease does not count.
+/// Returns the id of the lease that announces a refusal. The id contains the generation of the metadata. An
+/// operator's decision begins a new generation, so the old lease no longer counts after it.
 fn lease_id(keys: &Keys, restore_generation: u32) -> i64 {
     i64::from(crc32c(keys.prefix().as_bytes()) >> 1) << 32 | i64::from(restore_generation)
 }
 
 impl Connector {
-    /// Stores and announces that etcd is refused, if `error` proves a rollback. Its revision may have caught up by the next start.
+    /// Stores the refusal in the broker's state file and announces it to the other brokers, if `error` proves
+    /// a rollback. It must be stored because etcd's revision may have caught up by the broker's next start.
     pub(crate) async fn note_refusal(&self, keys: &Keys, state_file: &StateFile, error: &MetadataError) {
         if !error.is_older_etcd() {
             return;

@@ -1,4 +1,12 @@
-//! When a fetcher gives up its connection because the leader does not respond.
+//! Decides when a replica fetcher gives up its connection because the leader does not respond.
+//!
+//! A *live* worker fetches for replicas that are in sync or nearly so. Producers wait for it, so it gives up
+//! early. A *copy* worker fetches large responses for replicas that are far behind, and waits as long as
+//! bytes keep arriving.
+//!
+//! A *link* is what this broker knows about the network path to another broker, mainly from small probes. A
+//! *stall* is a live fetch that has received nothing for too long. It marks the link as broken even if the
+//! probes pass.
 
 use std::time::Duration;
 
@@ -9,18 +17,20 @@ use tokio::time::Instant;
 use super::{Ended, Worker};
 use crate::replica_fetcher::progress::WorkerKind;
 
-/// A timer that is later than this shows that the process did not run. A connection that was quiet for longer may be lost.
+/// The tolerance for short delays. A timer that fires later than this shows that the process itself did not
+/// run. On a broken link, a connection that was quiet for this long is given up.
 const MOMENT: Duration = Duration::from_secs(1);
 
-/// A request without a response.
+/// The deadlines of a Fetch request whose response has not arrived yet.
 pub(super) struct PendingFetch {
-    /// Since when no byte has arrived, as far as is known.
+    /// The time from which the leader's silence is counted. The arrival of a part of a response resets it.
     quiet_since: Instant,
-    /// How long no byte may arrive.
+    /// How long the leader may send nothing before the fetcher gives up the connection.
     quiet_limit: Duration,
-    /// What a full link adds to that.
+    /// The time that is added to `quiet_limit` on a congested link, where TCP may have to repeat packets.
     extra_time: Duration,
-    /// When the whole response must be there (`replica.socket.timeout.ms`). A copy goes on for as long as bytes arrive.
+    /// The time at which the whole response must have arrived (`replica.socket.timeout.ms`). It is `None` for
+    /// a copy worker, which waits as long as bytes keep arriving.
     times_out_at: Option<Instant>,
 }
 
@@ -32,7 +42,8 @@ impl PendingFetch {
 }
 
 impl Worker {
-    /// The deadlines of a request that was just sent, and that the leader may hold for `wait`.
+    /// Returns the deadlines for a request that was just sent, and that the leader may delay for `wait` until
+    /// it has records.
     pub(super) fn pending_fetch(&self, wait: Duration) -> PendingFetch {
         let now = tokio::time::Instant::now();
         let limit = self.shared.links.response_limit;
@@ -46,14 +57,17 @@ impl Worker {
         }
     }
 
-    /// Checks the oldest pending request, after a timer or a change of the links.
+    /// Fails with [`Ended::Silent`] if the connection must be given up because `fetch`, the oldest pending
+    /// request, has waited too long. The worker calls this after a timer fires or a link changes.
     pub(super) fn check_deadlines(
         &mut self,
         fetch: &mut PendingFetch,
         connection: &ReplicaConnection,
     ) -> Result<(), Ended> {
         let now = tokio::time::Instant::now();
-        // After one stall the next request gets its whole time, or a leader that is only very slow could never respond.
+        // The silence does not count in two cases. After a stall, the next request gets its whole timeout, or
+        // else a leader that is only very slow could never respond. And if the timer is late, this process
+        // was paused, which is not the leader's fault.
         if self.stall.is_some() || now > fetch.next_deadline() + MOMENT {
             fetch.quiet_since = now;
         }
@@ -69,7 +83,8 @@ impl Worker {
             return Err(Ended::Silent);
         }
 
-        // When the link is back, a new connection works long before TCP repeats its packets on this one.
+        // Give up early on a broken link. When the link is back, a new connection works long before TCP
+        // retransmits the packets of the old connection.
         let is_broken = self.shared.links.has_early_reactions() && link.own_state() == LinkState::Broken;
         if fetch.times_out_at.is_some_and(|at| now >= at) || (is_broken && quiet_for >= MOMENT) {
             return Err(Ended::Silent);
@@ -77,9 +92,11 @@ impl Worker {
         Ok(())
     }
 
-    /// Marks the link to the leader as broken until a response arrives. Small probes pass where records do not, as with a wrong MTU.
+    /// Marks the link to the leader as broken until a response arrives. The probes alone would miss a link
+    /// that passes small packets and drops large packets, as with a wrong MTU.
     pub(super) fn note_stall(&mut self) {
-        // A copy may only wait for the leader's disk.
+        // The silence of a copy worker's connection proves nothing: the leader may just be waiting for its
+        // disk.
         if self.kind == WorkerKind::Live {
             self.stall = Some(self.shared.links.fetch_stalled(self.leader));
         }
