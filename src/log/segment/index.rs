@@ -167,7 +167,9 @@ impl<E: IndexEntry> Index<E> {
 
     /// Returns the encoded entries that the file lacks.
     pub fn unstored_bytes(&self) -> Vec<u8> {
-        encode(self.recent.get(self.recent.len() - self.unstored..).unwrap_or_default())
+        let first = self.recent.len().checked_sub(self.unstored).expect("unstored entries stay in memory");
+        let (_, unstored) = self.recent.split_at(first);
+        encode(unstored)
     }
 
     /// Records that `bytes`, a result of [`Index::unstored_bytes`], were appended to the file.

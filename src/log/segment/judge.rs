@@ -340,7 +340,8 @@ impl<'a> HoleSearch<'a> {
             return Ok(hole(HoleKind::Batches, position, next.base_offset));
         }
         let end = self.end.unwrap_or_else(|| self.end_of_damaged_log(intact));
-        Ok(hole(HoleKind::Batches, u32::try_from(self.map.len()).unwrap_or(u32::MAX), end))
+        let size = u32::try_from(self.map.len()).expect("the map of a segment is shorter than 4 GiB");
+        Ok(hole(HoleKind::Batches, size, end))
     }
 
     /// Estimates the end offset of a log whose last batches are lost. If no row or checkpoint reaches beyond
@@ -367,5 +368,57 @@ impl<'a> HoleSearch<'a> {
             kind: HoleKind::Ambiguous,
             reason: "the offset or the leader epoch of a batch has changed".to_owned(),
         })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use ketcd_base::sys::Volume;
+    use ketcd_protocol::records::batch::BATCH_HEADER_BYTES;
+    use uuid::Uuid;
+
+    use super::*;
+    use crate::format::index::IndexSums;
+    use crate::segment::list::{Header, Row};
+    use crate::segment::scan::map_file;
+    use crate::testing::topic_id;
+
+    /// Judges the damaged segment from the example at the head of this file, after a power failure.
+    fn judge_example(rows: &Rows) -> Verdict {
+        let batch = |base_offset| {
+            let mut header = BatchHeader { base_offset, last_offset_delta: 9, ..BatchHeader::EMPTY };
+            header.write(&[1; 200 - BATCH_HEADER_BYTES])
+        };
+        let mut file = [100, 110, 120].map(batch).concat();
+        file[300] ^= 0xff;
+
+        let directory = support::directory_in_memory();
+        let volume = Volume::open(directory.path()).unwrap();
+        volume.write_rebuildable("segment", &file).unwrap();
+        let evidence = Evidence {
+            rows,
+            log_start: 100,
+            known_end: 100,
+            gaps: false,
+            last_write: LastWrite::PowerFailed,
+            verify_from: 100,
+            interval_bytes: 4096,
+        };
+        judge(&map_file(&volume, "segment").unwrap(), Scan::of_empty(100), None, evidence, |_| {}).unwrap()
+    }
+
+    #[test]
+    fn flipped_byte_is_a_hole_if_a_row_covers_it_and_else_an_incomplete_write() {
+        let header = Header::new(topic_id(1), Uuid::nil());
+        let end = SegmentEnd { position: 600, offset: 130, ..SegmentEnd::of_empty(100) };
+        let row = Row { end, indexes: IndexSums::default(), epochs: Vec::new(), aborted: None };
+        let rows = Rows::decode(&[header.encode(), row.encode()].concat(), header);
+
+        let holes = judge_example(&rows).holes;
+        let found: Vec<_> = holes.into_iter().map(|hole| (hole.kind, hole.bytes, hole.offsets)).collect();
+        assert_eq!(found, [(HoleKind::Batches, 200..400, 110..120)]);
+
+        let without_row = judge_example(&Rows::default());
+        assert_eq!((without_row.holes, without_row.intact.end.position), (Vec::new(), 200));
     }
 }

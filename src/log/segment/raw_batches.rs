@@ -36,14 +36,14 @@ pub(super) fn good_batch(map: &Map, position: u32) -> io::Result<Option<BatchHea
 /// the damaged field.
 fn has_checksum_of(map: &Map, bytes: Range<u32>, header: &BatchHeader) -> io::Result<bool> {
     let bytes = bytes.start as usize..bytes.end as usize;
-    if bytes.len() < BATCH_HEADER_BYTES || bytes.end > map.len() {
+    let Some(batch) = map.get(bytes.clone()).filter(|batch| batch.len() >= BATCH_HEADER_BYTES) else {
         return Ok(false);
-    }
+    };
+    let Ok(batch_length) = i32::try_from(batch.len() - LOG_OVERHEAD_BYTES) else { return Ok(false) };
 
     // Load the next header too, because the callers read it.
     map.populate(bytes.start..map.len().min(bytes.end + BATCH_HEADER_BYTES))?;
-    let batch_length = i32::try_from(bytes.len() - LOG_OVERHEAD_BYTES).unwrap_or(i32::MAX);
-    Ok(BatchHeader { batch_length, ..*header }.verify_crc(map.get(bytes).unwrap_or_default()).is_ok())
+    Ok(BatchHeader { batch_length, ..*header }.verify_crc(batch).is_ok())
 }
 
 /// Returns the position and the header of the first good batch within `offsets` that follows the bad batch at
@@ -72,13 +72,15 @@ fn search(map: &Map, mut at: usize, offsets: &Range<i64>) -> io::Result<Option<(
         present = read_ahead(map, present, at + BATCH_HEADER_BYTES)?;
         // Skip quickly to the next magic byte, because most of the searched bytes are zeros.
         let last_start = present - BATCH_HEADER_BYTES;
-        let magics = map.get(at + MAGIC_AT..last_start + MAGIC_AT + 1).unwrap_or_default();
+        let magics = map
+            .get(at + MAGIC_AT..last_start + MAGIC_AT + 1)
+            .expect("the read-ahead ends within the map, and after the header at `at`");
         let Some(skipped) = magics.iter().position(|byte| *byte == MAGIC.cast_unsigned()) else {
             at = last_start + 1;
             continue;
         };
 
-        let position = u32::try_from(at + skipped).unwrap_or(u32::MAX);
+        let position = u32::try_from(at + skipped).expect("the map of a segment is shorter than 4 GiB");
         if let Some(header) = good_batch_within(map, position, offsets)? {
             return Ok(Some((position, header)));
         }

@@ -154,34 +154,40 @@ pub(crate) fn resume(
     let mut present = found.end.position as usize;
     loop {
         let start = found.end.position as usize;
-        let rest = map.len().saturating_sub(start);
-        present = read_ahead(map, present, start + rest.min(BATCH_HEADER_BYTES))?;
-        let head = map.get(start..start + rest.min(BATCH_HEADER_BYTES)).unwrap_or_default();
+        let Some(rest) = map.get(start..map.len()) else {
+            return Ok(stopped(found, "the file ends before the start of the scan".to_owned()));
+        };
+
+        let (head, _) = rest.split_at(rest.len().min(BATCH_HEADER_BYTES));
+        present = read_ahead(map, present, start + head.len())?;
         // Zeros are space for later records: the log ends here (rule S7).
         if head.iter().all(|byte| *byte == 0) {
             return Ok(found);
         }
+
         let header = match BatchHeader::parse(head) {
             Ok(header) => header,
             Err(error) => return Ok(stopped(found, error.to_string())),
         };
-        let Some(whole) = start.checked_add(header.size_bytes()).filter(|end| *end <= map.len()) else {
+        let Some(batch) = rest.get(..header.size_bytes()) else {
             return Ok(stopped(found, "the batch is longer than the file".to_owned()));
         };
         if let Err(reason) = continues(&found, &header, options) {
             return Ok(stopped(found, reason));
         }
+
         if header.next_offset() > options.verify_from {
-            present = read_ahead(map, present, whole)?;
-            if let Err(error) = header.verify_crc(map.get(start..whole).unwrap_or_default()) {
+            present = read_ahead(map, present, start + batch.len())?;
+            if let Err(error) = header.verify_crc(batch) {
                 return Ok(stopped(found, error.to_string()));
             }
         }
         if header.is_control() {
-            present = read_ahead(map, present, whole)?;
+            present = read_ahead(map, present, start + batch.len())?;
         }
+
         found.add(&header, options.interval_bytes);
-        each(&header, map.get(start..whole).unwrap_or_default());
+        each(&header, batch);
     }
 }
 
@@ -211,7 +217,8 @@ pub(crate) fn index_of(
 
 /// Returns the position after the batch that begins at `position`.
 pub(crate) fn next_position(position: u32, header: &BatchHeader) -> u32 {
-    position.saturating_add(u32::try_from(header.size_bytes()).unwrap_or(u32::MAX))
+    let size = u32::try_from(header.size_bytes()).expect("the length in a batch header has 31 bits");
+    position.saturating_add(size)
 }
 
 fn stopped(mut found: Scan, reason: String) -> Scan {
@@ -243,4 +250,24 @@ pub(crate) fn read_ahead(map: &Map, present: usize, needed: usize) -> io::Result
     let end = needed.saturating_add(STRIDE_BYTES).min(map.len());
     map.populate(present..end)?;
     Ok(end)
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::format::empty::empty_batch;
+
+    #[test]
+    fn scan_that_starts_after_the_end_of_the_file_says_so() {
+        let batch = empty_batch(0, 1, 0);
+        let directory = support::directory_in_memory();
+        let volume = Volume::open(directory.path()).unwrap();
+        volume.write_rebuildable("segment", &batch).unwrap();
+        let map = map_file(&volume, "segment").unwrap();
+
+        let size = u32::try_from(batch.len()).unwrap();
+        let reason = |start| scan_from(&map, start, ScanOptions::known(0), |_, _| {}).unwrap().stopped_by;
+        assert_eq!(reason(size), None);
+        assert_eq!(reason(size + 1).as_deref(), Some("the file ends before the start of the scan"));
+    }
 }

@@ -149,7 +149,9 @@ impl Segment {
             self.probe(map, position..end)?;
         }
 
-        let bytes = map.get(position as usize..end as usize).unwrap_or_default();
+        let Some(bytes) = map.get(position as usize..end as usize) else {
+            return Err(self.damaged(position, "the header is outside of the segment"));
+        };
         let header = BatchHeader::parse(bytes).map_err(|error| self.damaged(position, &error.to_string()))?;
         if next_position(position, &header) > end_position {
             return Err(self.damaged(position, "the batch is longer than the segment"));
