@@ -242,7 +242,10 @@ mod tests {
     }
 
     fn acl(permission: &str) -> Value {
-        json!({"v": 1, "entries": [{"principal": "User:leaver", "host": "*", "operation": "READ", "permission": permission}]})
+        let entry = json!({
+            "principal": "User:leaver", "host": "*", "operation": "READ", "permission": permission,
+        });
+        json!({"v": 1, "entries": [entry]})
     }
 
     impl Etcd {
@@ -283,7 +286,8 @@ mod tests {
         fn restored(&self, seen: i64) -> Self {
             let history = json!([{"generation": 0, "restored_revision": 0, "revision": seen}]);
             let cluster = json!({
-                "v": 1, "cluster_id": "c", "layout": 2, "created_ms": 0, "restore_generation": 7, "restored_revision": 25, "history": history,
+                "v": 1, "cluster_id": "c", "layout": 2, "created_ms": 0, "restore_generation": 7,
+                "restored_revision": 25, "history": history,
             });
             self.with("cluster", 26, cluster)
         }
@@ -471,7 +475,10 @@ mod tests {
     /// retention.
     fn kept_until(until_ms: i64) -> Value {
         let mut value = topic(true);
-        value["undo"] = json!({"deleted_ms": 0, "until_ms": until_ms, "configs": {"retention.ms": "-1"}, "leader_epoch": 0, "kept_by": []});
+        value["undo"] = json!({
+            "deleted_ms": 0, "until_ms": until_ms, "configs": {"retention.ms": "-1"}, "leader_epoch": 0,
+            "kept_by": [],
+        });
         value
     }
 
