@@ -24,6 +24,7 @@ use crate::links::LinkTable;
 impl Partition {
     /// Handles growth of the log, as leader or follower.
     pub(super) fn appended(&self, log_end: Offset, size_bytes: usize) {
+        debug_assert!(i64::try_from(size_bytes).is_ok(), "no append has {size_bytes} bytes");
         let bytes = i64::try_from(size_bytes).unwrap_or(i64::MAX);
         self.uncommitted_bytes.fetch_add(bytes, Ordering::AcqRel);
 
@@ -49,6 +50,7 @@ impl Partition {
     pub(super) fn advance(&self, leader: &mut Leader) {
         let before = leader.high_watermark();
         let after = leader.advance(self.clock.elapsed());
+        debug_assert!(before <= after, "the high watermark of a leader goes back from {before} to {after}");
         if after == before {
             return;
         }

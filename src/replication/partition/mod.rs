@@ -5,6 +5,7 @@ mod backup;
 mod error;
 mod following;
 mod full;
+mod invariants;
 mod leading;
 mod losses;
 mod offline;

@@ -88,9 +88,12 @@ impl AppendPermit {
     /// Notes that this append failed: those that wait behind it now must not be stored without it.
     pub fn fail(&self) {
         let mut queues = self.appends.queues.lock();
-        if !self.cancelled.is_cancelled()
-            && let Some(queue) = queues.get_mut(&self.producer)
-        {
+        if self.cancelled.is_cancelled() {
+            return;
+        }
+
+        debug_assert!(queues.contains_key(&self.producer), "a queue lasts as long as its permits");
+        if let Some(queue) = queues.get_mut(&self.producer) {
             queue.failed += 1;
         }
     }
@@ -108,6 +111,7 @@ impl Drop for AppendPermit {
             return;
         }
 
+        debug_assert!(queues.contains_key(&self.producer), "a queue lasts as long as its permits");
         if let Some(queue) = queues.get_mut(&self.producer) {
             queue.count -= 1;
             if queue.count == 0 {

@@ -137,6 +137,7 @@ impl Partition {
             }
             self.observe_tier_offsets(applied);
             self.observe(applied);
+            self.debug_assert_invariants(&assigned);
             return false;
         }
 
@@ -192,6 +193,7 @@ impl Partition {
             }
         }
         assigned.role = role;
+        self.debug_assert_invariants(&assigned);
         drop(assigned);
 
         if is_ready && self.log.is_recovered() && self.is_settled() {
@@ -334,6 +336,7 @@ impl Partition {
                     leader.resume(*unsettled);
                 }
                 self.advance(&mut leader);
+                debug_assert!(leader.high_watermark() <= log_end, "a new leader commits beyond its log");
                 ActiveRole::Leader(Box::new(leader))
             }
         };
@@ -342,5 +345,8 @@ impl Partition {
         if matches!(*active, ActiveRole::Leader(_)) || tier_leader.is_some() {
             self.request_isr_check();
         }
+
+        drop(active);
+        self.debug_assert_invariants(&assigned);
     }
 }

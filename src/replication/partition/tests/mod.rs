@@ -1,6 +1,8 @@
 //! A role begins when no append of an earlier role is on its way into the log.
 
 mod guards;
+#[cfg(debug_assertions)]
+mod invariants;
 
 use std::sync::mpsc;
 
