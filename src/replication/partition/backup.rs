@@ -1,4 +1,9 @@
-//! A partition whose log is part of the backup in the bucket ([`ketcd_tier::log_backup`]).
+//! Completes the log of a new leader from its backup in the bucket ([`ketcd_tier::log_backup`]).
+//!
+//! This happens before the role begins, after a restore from the bucket or an election that may have lost
+//! records. For example, the backup ends at offset 10. An empty log gets all ten records. An intact log that
+//! ends at offset 10 or later needs nothing. A log that has lost its records from offset 4 on is set aside as
+//! a stray, which is a log that no partition uses, and the backup replaces it.
 
 use std::io;
 use std::sync::{Arc, Weak};
@@ -12,29 +17,33 @@ use ketcd_tier::log_backup::{LogBackup, LogRestore};
 use super::transition::RoleTransition;
 use super::{Applied, Partition, Role};
 
-/// A log with records is usually complete, so its leader waits only this long for the store. If records are missing, health warns later.
+/// How long a leader waits for the backup if its log is not known to be incomplete. A log with records is
+/// usually complete. If records are missing after all, the health report warns later.
 const COMPARISON_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// A log whose replica is about to lead.
+/// The state of a log whose replica is about to lead.
 #[derive(Clone, Copy)]
 struct LogBeforeRole {
     end: Offset,
     last_epoch: Option<LeaderEpoch>,
-    /// A single replica covers the offsets that it has lost with empty batches. They begin here.
+    /// The first offset that the log has lost. A single replica covers its lost offsets with empty batches,
+    /// so `end` may be higher.
     lost_from: Option<Offset>,
 }
 
+/// What a new leader does with the backup of its log.
 #[derive(Debug, PartialEq, Eq)]
 enum BackupUse {
     None,
-    /// The log gets the records after its end.
+    /// The log gets the records of the backup that follow its own end.
     Append,
-    /// The log is set aside, and gets all records.
+    /// The old log is set aside as a stray, and a new log gets all records of the backup.
     Replace,
 }
 
 impl LogBeforeRole {
-    /// `promised_end` is [`LogRestore::end`].
+    /// Returns whether the log is empty, has lost records, or ends before `promised_end`, which a restore has
+    /// promised ([`LogRestore::end`]).
     fn is_known_to_be_incomplete(self, promised_end: Offset) -> bool {
         self.end < promised_end || self.end == Offset::ZERO || self.lost_from.is_some()
     }
@@ -46,7 +55,8 @@ impl LogBeforeRole {
         if self.end == Offset::ZERO {
             return BackupUse::Append;
         }
-        // What is left of a log may have records that were never committed, and transactions whose ends are lost.
+        // What is left of a log after a loss may have records that were never committed, and transactions
+        // whose markers are lost.
         if self.lost_from.is_some() {
             return BackupUse::Replace;
         }
@@ -55,14 +65,16 @@ impl LogBeforeRole {
             return BackupUse::Append;
         }
 
-        // Later records were acknowledged while the store was unreachable. Only an operator can choose between them and the backup.
+        // Later records were acknowledged while the store was unreachable. Only an operator can choose
+        // between them and the backup.
         let has_later_records = self.last_epoch.is_some_and(|epoch| epoch.get() > backup_epoch);
         if has_later_records { BackupUse::None } else { BackupUse::Replace }
     }
 }
 
 impl Partition {
-    /// The epoch and the last stable offset of a leader that knows all committed records.
+    /// Returns the leader epoch and the last stable offset, if this broker leads and knows which records are
+    /// committed. A new leader knows that when its high watermark has reached the start of its epoch.
     pub fn stable_end(&self) -> Option<(LeaderEpoch, Offset)> {
         let assigned = self.assigned.read();
         let Role::Leader { epoch } = assigned.role else { return None };
@@ -74,18 +86,18 @@ impl Partition {
         self.log_restore.load_full()
     }
 
-    /// To be called before [`Partition::apply`].
+    /// Sets the backup from which a new leader completes its log. Call this before [`Partition::apply`].
     pub fn set_log_restore(&self, restore: Arc<LogRestore>) {
         self.log_restore.store(Some(restore));
     }
 
-    /// The backup that a new leader may lack.
+    /// Returns the backup, if the log of a new leader may lack some of its records.
     pub(super) fn due_restore(&self, applied: &Applied) -> Option<Arc<LogRestore>> {
         self.log_restore().filter(|restore| restore.end > Offset::ZERO || self.may_be_behind_bucket(applied))
     }
 
-    /// Appends what the log lacks of the backup, before clients use those offsets again. A new leader continues where the last one has
-    /// stopped.
+    /// Appends the records of the backup that the log lacks, before producers can use their offsets again. If
+    /// the role ends meanwhile, the next leader continues where this leader has stopped.
     pub(super) async fn append_backup(
         self: Arc<Self>,
         restore: Arc<LogRestore>,
@@ -130,6 +142,8 @@ impl Partition {
         }
     }
 
+    /// Removes the offsets before `end` from the unreported loss of this replica, because the log has their
+    /// records again.
     pub(super) fn note_recovered(&self, end: Offset) {
         self.correct_lost(|lost| {
             if lost.is_empty() {
@@ -139,7 +153,8 @@ impl Partition {
         });
     }
 
-    /// Tries until the role ends.
+    /// Downloads the backup, and retries after failures. Returns `None` if the role that `start` belongs to
+    /// is no longer starting.
     async fn download(&self, restore: &Arc<LogRestore>, start: &Weak<RoleTransition>) -> Option<LogBackup> {
         while self.is_starting(start) {
             if let Some(backup) = restore.download().await {
@@ -153,7 +168,8 @@ impl Partition {
         self.starting().is_some_and(|present| Arc::as_ptr(&present) == start.as_ptr())
     }
 
-    /// Changes the log, if the role is still to begin.
+    /// Runs `change` with the leader epoch, if the role that `start` belongs to is still starting. The role
+    /// cannot change until the log has queued the change.
     pub(super) fn while_starting(
         &self,
         start: &Weak<RoleTransition>,
@@ -163,7 +179,8 @@ impl Partition {
         if self.is_starting(start) { change(assigned.role.epoch()) } else { MaybeFuture::Ready(Ok(())) }
     }
 
-    /// The log queues the batches under the lock of the role (rule L11).
+    /// Appends the batches of `backup` that follow the end of the log, if the role that `start` belongs to is
+    /// still starting. The log queues them under the role lock (rule L11).
     fn append_before_role(
         &self,
         backup: &LogBackup,

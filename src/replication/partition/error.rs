@@ -1,4 +1,4 @@
-//! Errors of a partition's appends and reads.
+//! The errors with which a partition refuses appends and reads.
 
 use std::time::Duration;
 
@@ -18,40 +18,41 @@ pub enum PartitionError {
     )]
     NotLeader {
         partition: TopicPartition,
-        /// Its leader, if known.
+        /// The partition's leader, if this broker knows it.
         leader: Option<BrokerId>,
-        /// The epoch known here.
+        /// The leader epoch that this broker knows.
         epoch: LeaderEpoch,
     },
     /// The replica was not ready for its role within the request's timeout. The client should retry.
     #[error(
-        "{partition} is not available yet: its log is being recovered or compared with the bucket, or earlier appends are still being written"
+        "{partition} is not available yet: its log is being recovered or compared with the bucket, or \
+         earlier appends are still being written"
     )]
     RoleNotReady { partition: TopicPartition },
     /// The request has an older leader epoch.
     #[error("leader epoch {got} is older than the current {current}")]
     FencedLeaderEpoch {
-        /// The epoch in the request.
+        /// The leader epoch in the request.
         got: LeaderEpoch,
-        /// The epoch known here.
+        /// The leader epoch that this broker knows.
         current: LeaderEpoch,
     },
     /// The request has a newer leader epoch.
     #[error("leader epoch {got} is newer than the {current} known here")]
     UnknownLeaderEpoch {
-        /// The epoch in the request.
+        /// The leader epoch in the request.
         got: LeaderEpoch,
-        /// The epoch known here.
+        /// The leader epoch that this broker knows.
         current: LeaderEpoch,
     },
-    /// acks=all with fewer in-sync replicas than `min.insync.replicas`.
+    /// The append has acks=all, and fewer replicas are in sync than `min.insync.replicas` requires.
     #[error(
         "{partition} has too few in-sync replicas: {isr_size}, fewer than min.insync.replicas = {required}"
     )]
     NotEnoughReplicas {
         partition: TopicPartition,
         isr_size: usize,
-        /// `min.insync.replicas`.
+        /// The value of `min.insync.replicas`, limited to the number of replicas.
         required: usize,
     },
     /// The records were appended, but the ISR is too small now; they may be committed later.
@@ -61,14 +62,15 @@ pub enum PartitionError {
     #[error("{partition}: the records were not replicated within {waited:?}")]
     TimedOut {
         partition: TopicPartition,
-        /// The time limit.
+        /// The time limit that has passed.
         waited: Duration,
     },
-    /// This broker does not follow a leader in that epoch, or no longer: data from that leader is dropped.
+    /// This broker does not follow the leader of `epoch`, or no longer does, so the data from that leader is
+    /// dropped.
     #[error("this broker does not follow {partition} in epoch {epoch}")]
     NotFollowing {
         partition: TopicPartition,
-        /// The epoch of the data.
+        /// The epoch of the leader that sent the data.
         epoch: LeaderEpoch,
     },
     /// A follower's fetch was refused.

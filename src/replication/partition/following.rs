@@ -1,4 +1,8 @@
-//! A partition as follower: it accepts data only from the leader of its current epoch (rules F1, F7).
+//! The work of a partition as a follower. A follower accepts data only from the leader of its current epoch
+//! (rules F1, F7).
+//!
+//! A follower may have acknowledged records that the winner of an unclean election lacks. This file therefore
+//! also tracks whether the log has been compared with a leader's log since such an election (rule F3).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,8 +17,11 @@ use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
 use crate::follower::{self, FetchPosition};
 
 impl Partition {
-    /// Runs one change of the log as follower of the leader of `epoch`, if this broker still follows it (rules F1, F7). The lock of the role
-    /// is held until the log has queued the change.
+    /// Runs `change` on the log, if this broker still follows the leader of `epoch` (rules F1, F7). The role
+    /// cannot change until the log has queued the change.
+    ///
+    /// Fails with [`PartitionError::NotFollowing`] if the epoch has ended, the role has not begun, or the
+    /// replica is offline.
     pub fn follow<T: Send + 'static, E: Into<PartitionError> + Send + 'static>(
         &self,
         epoch: LeaderEpoch,
@@ -26,7 +33,8 @@ impl Partition {
         }
     }
 
-    /// Appends the records of the leader of `epoch`, as a change of [`Partition::follow`].
+    /// Appends records that the leader of `epoch` has sent. Fails with [`PartitionError::NotFollowing`]
+    /// unless this broker still follows that leader (rules F1, F7).
     pub fn append_as_follower(
         &self,
         records: Bytes,
@@ -52,10 +60,11 @@ impl Partition {
         Ok(assigned)
     }
 
-    /// Applies the high watermark and the log start of the leader of `epoch` (rule F6). The high watermark never goes back: committed
-    /// records stay committed.
+    /// Applies the high watermark and the log start offset that the leader of `epoch` has sent (rule F6),
+    /// unless that epoch has ended. A lower high watermark is ignored, because committed records stay
+    /// committed.
     ///
-    /// Completes when the records before the log start are deleted.
+    /// The result completes when the log start offset has been raised.
     pub fn update_from_leader(
         &self,
         epoch: LeaderEpoch,
@@ -83,12 +92,15 @@ impl Partition {
         MaybeFuture::Ready(())
     }
 
-    /// Whether this process has neither led the partition since the `election`, nor found that a leader has all of its records.
+    /// Returns whether this replica has missed the election that began the epoch `election`. That is the case
+    /// if, since then, this process has neither led the partition nor found that a leader has all records of
+    /// this log.
     pub fn has_missed(&self, election: LeaderEpoch) -> bool {
         self.compared_epoch.load(Ordering::Relaxed) < election.get()
     }
 
-    /// The unclean election since which the records of this log have not been compared with a leader's. `None` for an empty log.
+    /// Returns the epoch of the last unclean election, if the records of this log have not been compared with
+    /// a leader's log since then. Returns `None` for an empty log.
     pub fn missed_election(&self) -> Option<LeaderEpoch> {
         let election = self.unclean_epoch()?;
         let has_records = self.log.log_start_offset() < self.log.log_end_offset();
@@ -96,29 +108,35 @@ impl Partition {
             .then_some(election)
     }
 
-    /// The last election whose winner may have lacked acknowledged records.
+    /// Returns the epoch of the last election whose winner may have lacked acknowledged records.
     pub fn unclean_epoch(&self) -> Option<LeaderEpoch> {
         self.assigned.read().unclean_epoch
     }
 
-    /// The last epoch that began with an unclean election, or with the reelection of a leader. Earlier records are not simply truncated.
+    /// Returns the last epoch that began with an unclean election, or with a leader that succeeded itself in
+    /// a new registration. That leader may lack acknowledged records, so a follower sets earlier records
+    /// aside before it truncates them (rule F3).
     pub fn doubtful_epoch(&self) -> Option<LeaderEpoch> {
         let assigned = self.assigned.read();
         assigned.unclean_epoch.max(assigned.reelected_epoch)
     }
 
-    /// Requests a new copy of the records that may lack their tombstone or marker (rule F9).
+    /// Notes that this follower may have missed a tombstone or transaction marker that compaction has removed
+    /// from the leader's log. Asks the broker for a repair, which copies the affected records again
+    /// (rule F9).
     pub fn note_missed_removals(&self) {
         self.has_missed_removals.store(true, Ordering::Relaxed);
         self.partition_events.to_repair.add(self);
     }
 
-    /// Whether the leader's last response has said that this follower may have missed a tombstone or marker.
+    /// Returns whether the leader's last response said that this follower may have missed a tombstone or a
+    /// transaction marker.
     pub fn has_missed_removals(&self) -> bool {
         self.has_missed_removals.load(Ordering::Relaxed)
     }
 
-    /// The offset from which on this follower must fetch its records again, if there is one.
+    /// Returns the offset from which this follower must fetch its records again, because they are damaged or
+    /// may lack a tombstone or marker. Returns `None` if the log needs no repair.
     pub fn start_of_repair(&self) -> Option<Offset> {
         if self.has_missed_removals() {
             let start = self.log.start_of_new_copy();
@@ -129,7 +147,9 @@ impl Partition {
         self.log.start_of_repair()
     }
 
-    /// Keeps what the repair of a damaged log is going to cut, if this replica has missed an unclean election (rule F3).
+    /// Copies the segments that a repair is about to cut to a stray log, which no partition uses, if this
+    /// replica has missed an unclean election. The winner of that election may lack their intact records
+    /// (rule F3).
     pub async fn set_damaged_records_aside(&self) -> Result<(), Unusable> {
         match self.unclean_epoch() {
             Some(election) if self.has_missed(election) => self.log.copy_damaged_to_stray(election).await,
@@ -137,7 +157,8 @@ impl Partition {
         }
     }
 
-    /// The position of a follower's next fetch. The replica must be ready for its role.
+    /// Returns the offset and the last epoch for this follower's next fetch. The role must have begun, or an
+    /// append of the previous role could still move the position.
     pub fn position(&self) -> FetchPosition {
         follower::position(self.log.as_ref())
     }

@@ -1,4 +1,11 @@
-//! A partition as leader: appends and their acknowledgement, positions of followers, changes of the ISR.
+//! The work of a partition as leader: appends and their acknowledgement, the positions of followers, and
+//! changes of the ISR. [`Leader`] makes the decisions, and this file connects it to the log and to the
+//! waiting requests.
+//!
+//! For example, brokers 1, 2 and 3 are in sync, and broker 1 leads. It appends offsets 10 to 14 with
+//! acks=all, which wakes the followers' fetches. Broker 2 then fetches from offset 15, but the high watermark
+//! stays at 10. When broker 3 has fetched from offset 15 too, the high watermark moves to 15, and the
+//! producer gets its acknowledgement.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,7 +29,7 @@ use crate::leader::{Leader, LeaderHistory};
 use crate::links::LinkTable;
 
 impl Partition {
-    /// Handles growth of the log, as leader or follower.
+    /// Reacts to an append that has moved the end of the log to `log_end`. The log calls this in every role.
     pub(super) fn appended(&self, log_end: Offset, size_bytes: usize) {
         debug_assert!(i64::try_from(size_bytes).is_ok(), "no append has {size_bytes} bytes");
         let bytes = i64::try_from(size_bytes).unwrap_or(i64::MAX);
@@ -46,7 +53,8 @@ impl Partition {
         }
     }
 
-    /// Advances the high watermark to what the ISR has replicated (rule L3). The caller holds the role's lock, so that it never goes back.
+    /// Advances the high watermark to the offset that the ISR has replicated (rule L3). The caller holds the
+    /// lock of [`Partition::active`], so that concurrent calls cannot move the high watermark back.
     pub(super) fn advance(&self, leader: &mut Leader) {
         let before = leader.high_watermark();
         let after = leader.advance(self.clock.elapsed());
@@ -56,7 +64,8 @@ impl Partition {
         }
 
         self.commit(after);
-        // A waiting follower gets it with its next response, or immediately if it serves consumers.
+        // A waiting follower gets the new high watermark with its next response, or immediately if followers
+        // serve consumers.
         self.watches.offsets_changed(leader.rules.followers_serve);
     }
 
@@ -66,35 +75,42 @@ impl Partition {
         let bytes = if high_watermark >= self.log.log_end_offset() {
             self.uncommitted_bytes.swap(0, Ordering::AcqRel)
         } else {
-            // This may count too many bytes, which is harmless: a request that wakes too early checks again and waits.
+            // This may count too many bytes, which is harmless: a request that wakes too early checks again
+            // and waits.
             self.uncommitted_bytes.load(Ordering::Acquire)
         };
         self.committed.notify_waiters();
         self.watches.grew(Readable::Committed, bytes.max(1));
     }
 
-    /// The followers for which appended records have been waiting for at least `time`.
+    /// Returns the in-sync followers that lack records which were appended at least `time` ago. The list is
+    /// empty unless this broker leads a replicated partition.
     pub fn waits_for(&self, time: Duration) -> Vec<BrokerId> {
         self.with_leader(|leader| leader.waits_for(time, self.clock.elapsed())).unwrap_or_default()
     }
 
-    /// Whether enough replicas are in sync for acks=all (rule L7). True if this replica is not the leader.
+    /// Returns whether enough replicas are in sync for acks=all (rule L7). Returns true unless this broker
+    /// leads a replicated partition.
     pub fn has_min_isr(&self) -> bool {
         self.with_leader(Leader::has_min_isr).unwrap_or(true)
     }
 
-    /// The followers that the high watermark waits for.
+    /// Returns the followers in the maximal ISR, for which the high watermark waits (rule L4). The list is
+    /// empty unless this broker leads a replicated partition.
     pub fn in_sync_followers(&self) -> Vec<BrokerId> {
         self.with_leader(|leader| leader.in_sync_followers().collect()).unwrap_or_default()
     }
 
-    /// Appends record batches as leader, and waits for the acknowledgement that `acks` requires.
+    /// Appends record batches as leader, and waits for the acknowledgement that `acks` requires. `batch` is
+    /// the records field of one partition in a Produce request.
     ///
-    /// `batch` is the records field of one partition of a Produce request.
+    /// # Errors
     ///
-    /// Errors: [`PartitionError::NotLeader`], [`PartitionError::RoleNotReady`], [`PartitionError::NotEnoughReplicas`], with acks=all
-    /// [`PartitionError::TimedOut`] and [`PartitionError::NotEnoughReplicasAfterAppend`], and [`PartitionError::Append`] if the log refuses
-    /// the records.
+    /// - [`PartitionError::NotLeader`] if this broker does not lead, or its leadership ends during the wait.
+    /// - [`PartitionError::RoleNotReady`] if the role does not begin in time.
+    /// - [`PartitionError::Append`] if the log refuses the records.
+    /// - With acks=all, [`PartitionError::NotEnoughReplicas`] before the append, and
+    ///   [`PartitionError::TimedOut`] or [`PartitionError::NotEnoughReplicasAfterAppend`] after it.
     pub fn append_as_leader(
         self: &Arc<Self>,
         batch: impl Into<ProducedBatch>,
@@ -125,7 +141,8 @@ impl Partition {
         }
 
         let this = Arc::clone(self);
-        // The caller may poll the results of several partitions one after the other, but their timeouts must run concurrently.
+        // The caller may poll the results of several partitions one after the other, but their timeouts must
+        // run concurrently.
         let since = self.clock.elapsed();
         MaybeFuture::Pending(Box::pin(async move {
             let info = match appended {
@@ -133,8 +150,11 @@ impl Partition {
                 MaybeFuture::Pending(appended) => tokio::select! {
                     biased;
                     appended = appended => appended?,
-                    // An append to a disk that hangs does not end, but the new leader can take the records.
-                    error = this.wait_until(|| this.check_leader(Some(epoch)).err()) => return Err(this.producer_error(error)),
+                    // An append to a disk that hangs never ends. The wait ends with the leadership, so that
+                    // the producer can send its records to the new leader.
+                    error = this.wait_until(|| this.check_leader(Some(epoch)).err()) => {
+                        return Err(this.producer_error(error));
+                    }
                 },
             };
 
@@ -148,8 +168,9 @@ impl Partition {
         }))
     }
 
-    /// Replaces epoch errors by [`PartitionError::NotLeader`] with the current leader (rule L11): a Produce request has no epoch, and
-    /// not every client retries after FENCED_LEADER_EPOCH.
+    /// Replaces an error about the leader epoch by [`PartitionError::NotLeader`] with the current leader
+    /// (rule L11). A Produce request has no leader epoch, and not every client retries after
+    /// FENCED_LEADER_EPOCH.
     fn producer_error(&self, error: PartitionError) -> PartitionError {
         match error {
             PartitionError::FencedLeaderEpoch { .. } | PartitionError::UnknownLeaderEpoch { .. } => {
@@ -159,11 +180,17 @@ impl Partition {
         }
     }
 
-    /// Appends a coordinator's batch, if this broker leads in exactly `epoch` (rule G2). As with acks=all, the records count only
-    /// below the high watermark: [`Partition::committed`].
+    /// Appends a coordinator's batch, if this broker leads in exactly `epoch` (rule G2). The result does not
+    /// wait for the followers. The records count only when they are below the high watermark, for which
+    /// [`Partition::committed`] waits.
     ///
-    /// Fails as [`Partition::append_as_leader`]; in another epoch [`PartitionError::FencedLeaderEpoch`] or
-    /// [`PartitionError::UnknownLeaderEpoch`].
+    /// # Errors
+    ///
+    /// - [`PartitionError::FencedLeaderEpoch`] or [`PartitionError::UnknownLeaderEpoch`] if the current
+    ///   leader epoch is not `epoch`.
+    /// - [`PartitionError::NotLeader`] if this broker does not lead.
+    /// - [`PartitionError::NotEnoughReplicas`] if too few replicas are in sync for acks=all.
+    /// - [`PartitionError::Append`] if the log refuses the records.
     pub fn append_as_coordinator(
         self: &Arc<Self>,
         batch: Bytes,
@@ -177,7 +204,8 @@ impl Partition {
             return appended;
         }
 
-        // The role also begins again within an epoch, when the partition gets its second replica.
+        // The role has not begun. That can also happen in the middle of an epoch, when the partition gets its
+        // second replica.
         let this = Arc::clone(self);
         MaybeFuture::Pending(Box::pin(async move {
             loop {
@@ -189,8 +217,9 @@ impl Partition {
         }))
     }
 
-    /// Appends a batch in the present epoch, which must be `expected` if that is given. Returns that epoch too; `None` if the role has not
-    /// begun: retry when it has.
+    /// Appends a batch in the current leader epoch, which must be `expected` if that is given. Returns the
+    /// result of the append and the epoch. Returns `None` if the role has not begun, and the caller then
+    /// tries again when it has.
     pub(super) fn append_in(
         &self,
         expected: Option<LeaderEpoch>,
@@ -207,8 +236,8 @@ impl Partition {
         });
 
         let appended = match allowed {
-            // The lock of the role is held until the log has queued the records: no append of an old epoch can follow the end of the
-            // leadership (rule L11).
+            // The role lock is held until the log has queued the records, so that no append of an old epoch
+            // can follow the end of the leadership (rule L11).
             Ok(true) => self
                 .log
                 .append_and_unlock(batch, epoch, options, assigned)
@@ -219,12 +248,12 @@ impl Partition {
         Some((appended, epoch))
     }
 
-    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7), or if the next leader would not have
-    /// its records (rules L12, L15).
+    /// Refuses an append to a replicated partition if too few replicas are in sync (rule L7), or if the next
+    /// leader would not have its records (rules L12, L15).
     fn check_replicas(&self, leader: &Leader, acks: Acks) -> Result<(), PartitionError> {
         if acks.lease_over && !mutated(Mutation::E6NoDeadline) {
-            // Another broker may lead already. Records that need all in-sync replicas in this epoch are still safe, unless this
-            // broker is the only in-sync replica and another one may be elected uncleanly.
+            // Another broker may lead already. Records that need all in-sync replicas in this epoch are still
+            // safe, unless this broker is the only in-sync replica and another one may be elected uncleanly.
             let alone = leader.is_alone() && self.log.config().unclean_leader_election_enable;
             if acks.all_within.is_none() || alone {
                 return Err(self.not_leader(&Role::Leader { epoch: leader.epoch }));
@@ -248,10 +277,11 @@ impl Partition {
         Ok(())
     }
 
-    /// Waits until the high watermark reaches `end`, while this broker leads in `epoch`.
+    /// Waits until the high watermark reaches `end` while this broker leads in `epoch`.
     ///
-    /// Errors: [`PartitionError::NotLeader`] or one of the epoch errors, as soon as this broker does not lead in `epoch`, even if the high
-    /// watermark has reached `end` (rule G1).
+    /// Fails as soon as this broker does not lead in `epoch`, even if the high watermark has reached `end`
+    /// (rule G1). The error is [`PartitionError::NotLeader`], [`PartitionError::FencedLeaderEpoch`] or
+    /// [`PartitionError::UnknownLeaderEpoch`].
     pub fn committed(
         self: &Arc<Self>,
         end: Offset,
@@ -267,10 +297,12 @@ impl Partition {
         }))
     }
 
-    /// Repeats `check` after each change of the high watermark, the role or a follower's log start, until it returns a value.
+    /// Repeats `check` after each change of the high watermark, the role or a follower's log start, until it
+    /// returns a value.
     pub(super) async fn wait_until<T>(&self, check: impl Fn() -> Option<T>) -> T {
         loop {
-            // ORDER: before the check. It completes after every `notify_waiters` from here on, so no change is missed.
+            // ORDER: this future is created before the check. Every later `notify_waiters` completes it, so
+            // no change is missed.
             let changed = self.committed.notified();
             if let Some(value) = check() {
                 return value;
@@ -279,13 +311,16 @@ impl Partition {
         }
     }
 
+    /// Returns the outcome of a wait for the high watermark to reach `end` in `epoch`, or `None` if the wait
+    /// has to go on.
     fn check_committed(
         &self,
         end: Offset,
         epoch: LeaderEpoch,
         needs_min_isr: bool,
     ) -> Option<Result<(), PartitionError>> {
-        // Role and high watermark must belong together: in another epoch, another record may have the same offset (rule L11).
+        // The high watermark is read under the role lock, because in another epoch a different record may
+        // have the same offset (rule L11).
         let assigned = self.assigned.read();
         if let Err(error) = self.check_leader_in(&assigned, Some(epoch))
             && !mutated(Mutation::L11LateAck)
@@ -302,8 +337,9 @@ impl Partition {
         Some(Ok(()))
     }
 
-    /// Waits until all running replicas that could be elected have deleted the records before `before`, at most for `timeout`. Returns their
-    /// lowest log start; `None` after the timeout. `unclean`: the topic allows unclean elections.
+    /// Waits until all running replicas that could be elected have deleted the records before `before`.
+    /// Returns their lowest log start offset, or `None` if `timeout` passes first. `unclean` says that the
+    /// topic allows unclean elections, in which any replica could be elected.
     pub async fn deleted_everywhere(
         &self,
         before: Offset,
@@ -320,24 +356,34 @@ impl Partition {
                 _ => own,
             };
 
-            // The followers' next responses contain the new log start.
+            // Wake the followers' fetches, so that their responses tell them the new log start offset.
             self.watches.offsets_changed(true);
             (low_watermark >= before).then_some(low_watermark)
         });
         tokio::time::timeout(timeout, deleted).await.ok()
     }
 
-    /// The offset for ListOffsets "latest": `None` until the high watermark has reached the start of this epoch (rule C2).
+    /// Returns the offset with which ListOffsets answers "latest", which is the high watermark. A new leader
+    /// returns `None` until its high watermark has reached the start of its epoch, because the previous
+    /// leader may have answered with a higher offset (rule C2).
     pub fn latest(&self) -> Option<Offset> {
         let high_watermark = self.log.high_watermark();
         let early = self.with_leader(|leader| high_watermark < leader.epoch_start).unwrap_or(false);
         (!early || mutated(Mutation::C2Early)).then_some(high_watermark)
     }
 
-    /// Handles a follower's fetch from `position`: the follower has all records below it (rule L3), if both logs agree up to there.
-    /// `Ok(Some)`: they diverge at the returned epoch and offset (rule L10), and the position is not counted.
+    /// Handles a follower's fetch from `position`. If the two logs agree up to there, the follower has all
+    /// earlier records, which may advance the high watermark (rule L3). If the logs diverge, this returns the
+    /// epoch and the offset at which they do, and the position does not count (rule L10).
     ///
-    /// Errors: those of rule L8, [`PartitionError::Follower`], and [`PartitionError::Read`] if the position is outside of the log.
+    /// # Errors
+    ///
+    /// - [`PartitionError::FencedLeaderEpoch`] or [`PartitionError::UnknownLeaderEpoch`] if the request has
+    ///   another leader epoch (rule L8).
+    /// - [`PartitionError::NotLeader`] unless this broker has begun to lead a replicated partition.
+    /// - [`PartitionError::Follower`] if the sender is not a replica, or has an old broker epoch.
+    /// - [`PartitionError::Read`] if the position is outside the log, or if a follower outside the ISR lacks
+    ///   the beginning of the log (rule F8).
     pub fn fetched_by_follower(
         &self,
         from: ReplicaEntry,
@@ -371,7 +417,8 @@ impl Partition {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
         if current_leader_epoch.is_none() && !mutated(Mutation::L8NoEpochCheck) {
-            // Without an epoch the request may belong to another one (rule L3): it gets records, but its position is not counted.
+            // A request without a leader epoch may belong to another epoch (rule L3). It gets records, but
+            // its position does not count.
             return Ok(None);
         }
 
@@ -389,7 +436,8 @@ impl Partition {
         Ok(None)
     }
 
-    /// Notes the log start of a follower whose fetch has no valid position. A follower with a full disk reports it in this way.
+    /// Notes the log start offset of a follower whose fetch is out of range. A follower with a full disk
+    /// sends such a fetch to report which records it has deleted.
     #[cold]
     fn note_log_start_of(&self, follower: BrokerId, log_start: Offset) {
         if let ActiveRole::Leader(leader) = &mut *self.active.lock()
@@ -399,19 +447,22 @@ impl Partition {
         }
     }
 
-    /// From now on, the first append requests a check of the ISR again.
+    /// Begins a new interval between the periodic checks of the ISR. The first append in the interval
+    /// requests a check again.
     pub fn begin_check_interval(&self) {
         let _no_append = self.active.lock();
         self.has_appends.store(false, Ordering::Relaxed);
     }
 
-    /// Whether no change of the record can become due merely because time passes.
+    /// Returns whether the partition needs no periodic check, because no change of its partition record can
+    /// become due merely through the passing of time.
     pub fn is_idle(&self) -> bool {
         let is_leader_at_rest = self.with_leader(Leader::is_idle).unwrap_or(true);
         is_leader_at_rest && !self.has_appends.load(Ordering::Relaxed) && self.offline_state().is_none()
     }
 
-    /// Passes the state of this broker's links to the leader, before [`Partition::take_isr_change`].
+    /// Tells the leader which of this broker's links to other brokers work (rules L14, L15). Call this before
+    /// [`Partition::take_isr_change`].
     pub fn observe_links(&self, links: &Arc<LinkTable>, image: &ClusterImage) {
         let assigned = self.assigned.read();
         if let ActiveRole::Leader(leader) = &mut *self.active.lock() {
@@ -425,7 +476,9 @@ impl Partition {
         }
     }
 
-    /// Returns the next change of the record that this leader needs, if any, and marks it as sent.
+    /// Returns the next change of the partition record that this leader needs, with the leader epoch, and
+    /// marks the change as sent. The caller sends it to etcd, and passes the outcome to
+    /// [`Partition::isr_outcome`].
     pub fn take_isr_change(&self, image: &ClusterImage) -> Option<(PartitionChange, LeaderEpoch)> {
         let mut active = self.active.lock();
         let ActiveRole::Leader(leader) = &mut *active else { return None };
@@ -436,7 +489,9 @@ impl Partition {
         Some((change, leader.epoch))
     }
 
-    /// Applies the outcome of a change that was taken in `epoch` and compares the partition epoch `read`.
+    /// Applies the outcome of a change that [`Partition::take_isr_change`] returned in `epoch`. `read` is the
+    /// partition epoch that the change's transaction compared. The outcome is ignored if this broker no
+    /// longer leads in `epoch`.
     pub fn isr_outcome(&self, epoch: LeaderEpoch, read: PartitionEpoch, outcome: &PartitionOutcome) {
         let mut active = self.active.lock();
         if let ActiveRole::Leader(leader) = &mut *active
@@ -446,7 +501,8 @@ impl Partition {
             self.advance(leader);
             drop(active);
             if matches!(outcome, PartitionOutcome::Written(_)) {
-                // The image with this change may have arrived before its outcome. The next change had to wait for the outcome.
+                // The image with this change may have arrived before the outcome. The check that the image
+                // requested could then not propose the next change.
                 self.request_isr_check();
             }
         }

@@ -1,11 +1,14 @@
-//! What the replicas of this broker have lost, or may have lost (rule S9).
+//! Tracks the *losses* of this broker's replicas: the records that a log once had, or may have had, and that
+//! no other replica is known to have (rule S9).
 //!
-//! [`Losses`] is the only record of it. The broker reads it from the file `ketcd-damage` before it opens a log, and stores a loss before the
-//! change that hides it in the log. So a restart at any moment finds the loss again, in the log or in the file.
+//! [`Losses`] is the only place that knows them. The broker reads them from the file `ketcd-damage` before it
+//! opens a log, and stores each loss before it makes the change that hides the loss in the log. So a restart
+//! at any moment finds the loss again, either in the log or in the file.
 //!
-//! For example, the volume of an only replica is restored from a snapshot that ends at offset 10. At its start, the broker notes that the log
-//! may be short. A group has committed offset 30, so it notes the loss of the offsets from 10 to 30, and then skips them in the log. When the
-//! replica begins to lead, health reports the loss, until an operator accepts it.
+//! For example, the volume of a partition's only replica is restored from a snapshot that ends at offset 10.
+//! At its start, the broker notes that the log may be short. A consumer group has committed offset 30, so the
+//! broker notes the loss of the offsets from 10 to 30, and then skips them in the log. When the replica
+//! begins to lead, the health report shows the loss, until an operator accepts it.
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -29,7 +32,7 @@ use crate::holes;
 
 type PartitionId = (TopicId, i32);
 
-/// The losses of all replicas of a broker. Reading them takes no lock.
+/// The records that the replicas of a broker have lost, by partition. Reading them takes no lock.
 #[derive(Default)]
 pub struct Losses {
     by_partition: ArcSwap<OrdMap<PartitionId, ReplicaLosses>>,
@@ -40,15 +43,19 @@ pub struct Losses {
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct ReplicaLosses {
-    /// The log of this only replica may be shorter than it was. It has not been compared with the committed offsets of the groups yet.
+    /// Whether this is the partition's only replica and its log may be shorter than it was. The log has not
+    /// been compared with the committed offsets of the consumer groups yet.
     may_be_short: bool,
-    /// The end that the log has lost. It is reported only when the replica leads, because another replica may turn out to have the records.
+    /// The offsets that the log has lost at its end. They are reported only when the replica leads, because
+    /// another replica may turn out to have the records.
     unreported: Option<Missing>,
-    /// An earlier process has found `unreported`. It may have led afterwards, and ended before it could store that.
+    /// Whether an earlier process found `unreported`. That process may have led afterwards, and ended before
+    /// it could store that the loss is reported.
     is_inherited: bool,
-    /// The oldest records, whose files are gone. Consumers need this also after an operator has accepted the loss.
+    /// The offsets of the oldest records, whose files are gone. Consumers' fetches need this range even after
+    /// an operator has accepted the loss.
     lost_start: Option<Missing>,
-    /// The ranges that health reports. An empty range stands for a log of unknown length.
+    /// The lost ranges that the health report shows. An empty range stands for a lost log of unknown length.
     reported: BTreeSet<(Offset, Offset)>,
 }
 
@@ -57,6 +64,8 @@ impl ReplicaLosses {
         self.reported.insert((from.min(to), to));
     }
 
+    /// Joins `missing` with the unreported loss if the two ranges touch. Otherwise the earlier loss is
+    /// reported now, so that it is not forgotten.
     fn add_unreported(&mut self, missing: Missing) {
         let mut joined = missing;
         match self.unreported {
@@ -75,7 +84,7 @@ impl ReplicaLosses {
         self.lost_start = Some(Missing { from: continued.unwrap_or(missing).from, to: missing.to });
     }
 
-    /// Whether a lost range contains the offset `from` and ends at `to`.
+    /// Returns whether a lost range contains the offset `from` and ends at `to`.
     fn has_range(&self, from: Offset, to: Offset) -> bool {
         let lost_start = self.lost_start.map(|lost| (lost.from, lost.to));
         lost_start.iter().chain(&self.reported).any(|lost| lost.0 <= from && lost.1 == to)
@@ -90,12 +99,14 @@ impl ReplicaLosses {
 }
 
 impl Losses {
-    /// The present state. It is cheap to take and to compare, although a new disk may have lost 100,000 logs.
+    /// Returns the current losses. A snapshot is cheap to take and to compare, even if a replaced disk has
+    /// lost 100,000 logs.
     pub fn snapshot(&self) -> LossesSnapshot {
         LossesSnapshot(self.by_partition.load_full())
     }
 
-    /// Takes over the state of the last run. Of a replica that has moved away, only the report remains.
+    /// Takes over the losses that the last run has stored. For a replica that is no longer assigned to this
+    /// broker, only the reported ranges remain.
     pub fn restore(&self, stored: &LossesSnapshot, is_assigned: impl Fn(PartitionId) -> bool) {
         for (id, stored) in stored.0.iter() {
             self.change(*id, |losses| {
@@ -108,8 +119,9 @@ impl Losses {
         }
     }
 
-    /// Asks the broker to write the file, and waits for that attempt. The caller goes on even if the write fails, which the broker then
-    /// repeats: on a full disk, only a partition that is online can free space.
+    /// Asks the broker to write the file `ketcd-damage`, and waits for that attempt. The caller goes on even
+    /// if the write fails, because on a full disk only a partition that is online can free space. The broker
+    /// repeats a failed write.
     pub async fn store(&self) {
         let (waiter, attempted) = oneshot::channel();
         self.waiting.lock().push(waiter);
@@ -117,19 +129,21 @@ impl Losses {
         let _ = attempted.await;
     }
 
-    /// Waits until a change has to be stored at once. Cancel safe.
+    /// Waits until a change of the losses has to be stored at once. This function is cancel safe.
     pub async fn store_requested(&self) {
         self.store_requested.notified().await;
     }
 
-    /// Runs `write`, which stores a new snapshot, and then ends the waits of [`Losses::store`] that began before it.
+    /// Runs `write`, which must take and store a new snapshot. Then wakes the callers of [`Losses::store`]
+    /// that were already waiting when `write` began.
     pub async fn store_with(&self, write: impl Future<Output = ()>) {
         let waiting = std::mem::take(&mut *self.waiting.lock());
         write.await;
         drop(waiting);
     }
 
-    /// Notes that the log of an only replica may be shorter than it was, until the replica leads.
+    /// Notes that the log of a partition's only replica may be shorter than it was. The note stays until the
+    /// replica leads.
     pub fn note_may_be_short(&self, id: PartitionId) {
         self.change(id, |losses| losses.may_be_short = true);
     }
@@ -138,19 +152,21 @@ impl Losses {
         self.read(id, |losses| losses.may_be_short)
     }
 
-    /// Notes that no other replica is known to have these records at the end of a log.
+    /// Notes that a log has lost the records `missing` at its end, and that no other replica is known to have
+    /// them. The loss is reported when the replica leads.
     pub fn note_lost_end(&self, id: PartitionId, missing: Missing) {
         self.change(id, |losses| losses.add_unreported(missing));
     }
 
-    /// Forgets the lost end of a replica, because another replica has the records.
+    /// Forgets the unreported loss at the end of a log, because another replica has the records.
     pub fn forget_lost_end(&self, id: PartitionId) {
         if self.lost_end(id).is_some() {
             self.change(id, |losses| losses.unreported = None);
         }
     }
 
-    /// Notes and reports that no replica has these oldest records of a log.
+    /// Notes that no replica has the records `missing` at the start of a log, and adds them to the health
+    /// report.
     pub fn report_lost_start(&self, id: PartitionId, missing: Missing) {
         self.change(id, |losses| {
             losses.add_lost_start(missing);
@@ -158,7 +174,7 @@ impl Losses {
         });
     }
 
-    /// The losses that health reports, in order.
+    /// Returns the lost ranges that the health report shows, ordered by partition and offset.
     pub fn reported(&self) -> Vec<(PartitionId, Range<i64>)> {
         let mut reported = Vec::new();
         for (id, losses) in self.by_partition.load().iter() {
@@ -167,7 +183,8 @@ impl Losses {
         reported
     }
 
-    /// Ends the report of the loss with exactly these offsets. Returns whether there was one.
+    /// Removes the loss with exactly these offsets from the health report, because an operator has accepted
+    /// it. Returns whether such a loss was reported.
     pub fn accept(&self, id: PartitionId, offsets: &Range<i64>) -> bool {
         let Some(range) = Offset::new(offsets.start).zip(Offset::new(offsets.end)) else { return false };
         let is_reported = self.read(id, |losses| losses.reported.contains(&range));
@@ -177,12 +194,12 @@ impl Losses {
         is_reported
     }
 
-    /// The end that a replica has lost since it last led.
+    /// Returns the offsets that a replica has lost at the end of its log since it last led.
     fn lost_end(&self, id: PartitionId) -> Option<Missing> {
         self.read(id, |losses| losses.unreported)
     }
 
-    /// The default for a replica without losses.
+    /// Calls `read` with the losses of a replica. Returns the default of `T` if the replica has no losses.
     fn read<T: Default>(&self, id: PartitionId, read: impl FnOnce(&ReplicaLosses) -> T) -> T {
         self.by_partition.load().get(&id).map(read).unwrap_or_default()
     }
@@ -196,12 +213,13 @@ impl Losses {
     }
 }
 
-/// The state of [`Losses`] at one moment, as its file stores it.
+/// The state of [`Losses`] at one moment. It is serialized as a part of the file `ketcd-damage`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(from = "StoredLosses", into = "StoredLosses")]
 pub struct LossesSnapshot(Arc<OrdMap<PartitionId, ReplicaLosses>>);
 
-/// The names of the fields are stored in `ketcd-damage`. Version 0.6.0 knows only `losses`, and ignores the others.
+/// The losses as the file `ketcd-damage` has them. The names of the fields are part of that format. Version
+/// 0.6.0 knows only `losses`, and ignores the other fields.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct StoredLosses {
@@ -246,27 +264,33 @@ impl From<StoredLosses> for LossesSnapshot {
 }
 
 impl Partition {
-    /// Notes and logs that the log goes on without records that no other replica has. An empty range means that the log is new, and the number
-    /// of records in the old one is unknown.
+    /// Notes that the log goes on without the records `missing`, which no other replica has, and writes a log
+    /// line about it. An empty range means that a new log replaces a missing log with an unknown number of
+    /// records.
     pub fn note_lost(&self, missing: Missing) {
         if missing.is_empty() {
-            warn!(partition = %self.name, "an empty log replaces a missing one: no other replica has its records, if it had any");
+            warn!(
+                partition = %self.name,
+                "an empty log replaces a missing one: no other replica has its records, if it had any"
+            );
         } else {
             error!(
                 partition = %self.name, from = %missing.from, to = %missing.to,
-                "records are lost: this log had them, at least up to there, and no other replica is known to have them"
+                "records are lost: this log had them, at least up to there, and no other replica is known to \
+                 have them"
             );
             events::LOST_RECORDS.add((missing.to.get() - missing.from.get()) as f64);
         }
         self.losses.note_lost_end(self.id(), missing);
     }
 
-    /// The end that this replica has lost since it last led.
+    /// Returns the offsets that this replica has lost at the end of its log since it last led.
     pub fn lost(&self) -> Option<Missing> {
         self.losses.lost_end(self.id())
     }
 
-    /// As [`Partition::lost`], but `None` if an earlier process may have appended records after the loss.
+    /// Returns the offsets that this replica has lost since it last led, if they are still at the end of the
+    /// log. Returns `None` if an earlier process may have appended records after the loss.
     pub(super) fn lost_at_log_end(&self) -> Option<Missing> {
         let log_end = self.log.log_end_offset();
         self.losses.read(self.id(), |losses| {
@@ -274,22 +298,27 @@ impl Partition {
         })
     }
 
-    /// Changes what is known of the lost end, because the bucket has some of its records.
+    /// Replaces the unreported loss by the result of `correct`, because the bucket or the leader has some of
+    /// its records.
     pub(super) fn correct_lost(&self, correct: impl Fn(Missing) -> Option<Missing>) {
         self.losses.change(self.id(), |losses| losses.unreported = losses.unreported.and_then(&correct));
     }
 
-    /// After a power failure, the winner of the `election` may have had the records that this replica took for lost.
+    /// Forgets the unreported loss if this follower has fetched the lost records again. After a power
+    /// failure, the winner of the unclean `election` may have had them. Only records from before that
+    /// election count, because later records merely reuse the offsets.
     pub(super) fn forget_repaired_loss(&self, election: Option<LeaderEpoch>) {
         let Some(lost) = self.lost() else { return };
+        // The range of a missing log of unknown length may end at 0. The first record then decides.
         let last = Offset::new(lost.to.get() - 1).unwrap_or_default();
         if last < self.log.log_end_offset() && self.log.epoch_of(last) < election {
             self.losses.forget_lost_end(self.id());
         }
     }
 
-    /// Reports the part of the lost end that the winner of the `election` lacked too, and of which the winner may know nothing. To be called
-    /// for a follower in the ISR, because only that has all records that the winner had.
+    /// Reports the part of the unreported loss that the winner of the unclean `election` lacked too. The
+    /// winner may not know that these records existed. Call this only for a follower in the ISR, because only
+    /// such a follower has all records that the winner had.
     pub(super) fn report_unrepaired_loss(&self, election: LeaderEpoch) {
         if self.lost().is_none() {
             return;
@@ -301,7 +330,8 @@ impl Partition {
         self.report_loss();
     }
 
-    /// To be called when the replica begins to lead: from now on, consumers do not get the lost records.
+    /// Moves the unreported loss to the health report. Call this when the replica begins to lead, because
+    /// from then on consumers miss the lost records.
     pub(super) fn report_loss(&self) {
         if self.losses.read(self.id(), |losses| losses.may_be_short || losses.unreported.is_some()) {
             self.losses.change(self.id(), |losses| {
@@ -313,8 +343,11 @@ impl Partition {
         }
     }
 
-    /// To be called before a follower adopts the log start of its leader. If that skips only files which the follower has lost, the follower
-    /// will treat consumers as the leader does when it leads itself. Only the leader reports the loss.
+    /// Notes a loss at the start of the log, if the leader's log start offset skips only segment files that
+    /// this follower has lost too. When the follower leads later, it then treats consumers at those offsets
+    /// as the present leader does. Only the leader reports the loss.
+    ///
+    /// Call this before the follower adopts `leader_start`.
     pub(super) fn note_lost_start_before(&self, leader_start: Offset) {
         let start = self.log.log_start_offset();
         if start < leader_start
@@ -324,20 +357,23 @@ impl Partition {
         }
     }
 
-    /// Notes, as a follower, that no replica has these oldest records.
+    /// Notes on a follower that no replica has the records `missing` at the start of the log. The follower
+    /// stores the loss and does not report it.
     pub fn note_lost_start(&self, missing: Missing) {
         self.losses.change(self.id(), |losses| losses.add_lost_start(missing));
         self.losses.store_requested.notify_one();
     }
 
-    /// The first of the lost offsets, if the log has lost the records just before `start`.
+    /// Returns the first lost offset, if the log has lost the records just before `start`.
     pub fn lost_before(&self, start: Offset) -> Option<Offset> {
         let lost = self.losses.read(self.id(), |losses| losses.lost_start)?;
         (lost.to == start).then_some(lost.from)
     }
 
-    /// Whether only lost records lie between the offset `from` and the first record. A consumer there reads on: as out of range, most would
-    /// skip the whole log. In an empty log it is out of range, because no record would move it to the end.
+    /// Returns whether only lost records lie between the offset `from` and the first record of the log. A
+    /// consumer at `from` then continues with the first record, because after OFFSET_OUT_OF_RANGE most
+    /// consumers would skip the whole log. Returns false for an empty log, where no record would move the
+    /// consumer to the end.
     pub fn is_lost_before_first_record(&self, from: Offset) -> bool {
         let start = self.log.log_start_offset();
         from < start
@@ -345,12 +381,15 @@ impl Partition {
             && self.losses.read(self.id(), |losses| losses.has_range(from, start))
     }
 
-    /// Makes the next leadership wait for `end`, which the log has once reached, and skip the offsets that it lacks. To be called before
+    /// Makes the next leadership wait for `end`, an offset that the log is known to have reached once. If the
+    /// log ends earlier, the leader skips the missing offsets, so that none is used twice. Call this before
     /// [`Partition::apply`].
     pub fn set_least_end(&self, end: BoxFuture<'static, Offset>) {
         *self.least_end.lock() = Some(end.shared());
     }
 
+    /// Waits for `settled`. If the replica is about to lead, this then skips to the offset given to
+    /// [`Partition::set_least_end`], and notes the skipped offsets as lost.
     pub(super) fn then_skip_to_least_end(
         self: &Arc<Self>,
         settled: MaybeFuture<Result<(), Unusable>>,
@@ -371,7 +410,7 @@ impl Partition {
                 return Ok(());
             }
 
-            // ORDER: the log no longer shows the loss after the skip.
+            // ORDER: the loss is stored first, because the log no longer shows it after the skip.
             this.losses.note_lost_end(this.id(), missing);
             this.losses.store().await;
             this.while_starting(&start, |epoch| {

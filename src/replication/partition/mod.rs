@@ -1,5 +1,22 @@
-//! One partition of this broker: its log, its role, and the code that connects them. [`leading`] has the leader's part, [`following`]
-//! the follower's.
+//! This broker's replica of one partition: its log, its role, and the code that connects the two.
+//!
+//! The role comes from the *partition record*, which is the partition's state in etcd: its leader, leader
+//! epoch, ISR and eligible leader replicas (ELR). The broker reads that record from its *image*, the copy of
+//! the metadata in its memory. A role is first *assigned*, which ends the previous role at once. The role
+//! *begins* when the log is ready for it, and only then does the replica append records.
+//!
+//! For example, this broker leads in epoch 4, and a storage thread is still writing offset 99. A new image
+//! makes the broker the leader of epoch 5. [`Partition::apply`] assigns that role, so requests that wait for
+//! an acknowledgement in epoch 4 fail, and new appends wait. When offset 99 is written, [`Partition::ready`]
+//! begins the role, and epoch 5 starts at offset 100.
+//!
+//! | files | subject |
+//! |---|---|
+//! | `roles.rs`, `invariants.rs` | assigning and beginning roles; the checks of debug builds |
+//! | `transition.rs`, `producer_queue.rs` | requests that wait for a role to begin |
+//! | `leading.rs`, `following.rs`, `reading.rs` | the work of a leader and of a follower; consumers' reads |
+//! | `offline.rs`, `full.rs`, `losses.rs` | replicas with a failed disk, a full disk or lost records |
+//! | `tiered.rs`, `backup.rs` | partitions that have records in the bucket of tiered storage |
 
 mod backup;
 mod error;
@@ -42,7 +59,7 @@ use super::follower::EpochLog;
 use super::leader::{HandOver, Leader, UnsettledChange};
 use super::traffic::Traffic;
 
-/// The role of this broker for the partition, from the metadata image.
+/// The role that the metadata image assigns to this broker for a partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     /// This broker leads the partition.
@@ -50,17 +67,18 @@ pub enum Role {
         /// The leader epoch, which is stamped on every append (rule L2).
         epoch: LeaderEpoch,
     },
-    /// Another broker leads it, or none does.
+    /// Another broker leads the partition, or no broker does.
     NotLeader {
-        /// The leader, if there is one.
+        /// The broker to fetch from. It is `None` if the partition has no leader, and also while this replica
+        /// must not follow, for example because it is offline.
         leader: Option<BrokerId>,
-        /// The epoch known here.
+        /// The leader epoch of the applied partition record, or -1 if no record is applied.
         epoch: LeaderEpoch,
     },
 }
 
 impl Role {
-    /// The leader epoch that the role belongs to.
+    /// Returns the leader epoch that the role belongs to.
     pub const fn epoch(&self) -> LeaderEpoch {
         match self {
             Self::Leader { epoch, .. } | Self::NotLeader { epoch, .. } => *epoch,
@@ -68,27 +86,33 @@ impl Role {
     }
 }
 
+/// The result of an append to a partition that this broker leads.
 pub type Appended = Result<AppendInfo, PartitionError>;
 
-/// When an append is acknowledged.
+/// The conditions under which an append is acknowledged, and its time limits.
 #[derive(Debug, Clone, Copy)]
 pub struct Acks {
-    /// acks=all: when all in-sync replicas have the records, within this time. `None`: when the leader has them.
+    /// With acks=all, the time within which all in-sync replicas must have the records. With `None`, the
+    /// append is acknowledged as soon as the leader has the records.
     pub all_within: Option<Duration>,
-    /// How long the append may wait for the role to begin, e.g. while the log is recovered.
+    /// How long the append may wait for the role to begin, for example while the log is recovered.
     pub role_timeout: Duration,
-    /// The deadline of this broker's lease has passed: another leader may have been elected.
+    /// Whether the deadline of this broker's lease in etcd has passed, so that another leader may have been
+    /// elected.
     pub lease_over: bool,
 }
 
 impl Acks {
-    /// The longest wait for the role to begin. Kafka's clients have given up by then (`request.timeout.ms`).
+    /// The longest time that an append waits for the role to begin. Kafka's clients have given up by then
+    /// (`request.timeout.ms`).
     pub const ROLE_TIMEOUT_MAX: Duration = Duration::from_secs(30);
-    /// acks=1 on a broker whose session has not expired.
+    /// The conditions of acks=1 on a broker whose session in etcd has not expired.
     pub const LEADER: Self =
         Self { all_within: None, role_timeout: Self::ROLE_TIMEOUT_MAX, lease_over: false };
 
-    /// Makes acks=1 safe without a lease: the high watermark of a deposed leader does not move (rule L12).
+    /// Makes an append with acks=1 wait for the high watermark, for at most `within`. That is safe without a
+    /// lease: if another broker has taken over, the followers fetch there, and the high watermark of this
+    /// leader does not move (rule L12).
     pub fn at_high_watermark(self, within: Duration) -> Self {
         if mutated(Mutation::L12BeforeHighWatermark) {
             return Self { lease_over: false, ..self };
@@ -97,93 +121,154 @@ impl Acks {
     }
 }
 
-/// One partition that this broker holds a replica of.
+/// This broker's replica of one partition, with its log and its role.
 pub struct Partition {
     name: TopicPartition,
     topic_id: TopicId,
     log: Arc<Log>,
+    /// The part of the partition that is in the bucket, if the topic is tiered.
     tier: ArcSwapOption<Tier>,
-    /// Each fetch asks each partition for its start, and this is cheaper to load than `tier`.
+    /// Whether `tier` has ever been set. Each fetch asks each of its partitions for the start offset, and
+    /// this flag is cheaper to load than `tier`.
     has_had_tier: AtomicBool,
+    /// The backup in the bucket from which a new leader may have to complete its log.
     log_restore: ArcSwapOption<LogRestore>,
     clock: Clock,
-    /// Lock order: this one, then the log's locks, then `active`, then those of the waiting requests.
+    /// The assigned role. Its lock is called the *role lock*.
+    ///
+    /// A leader or follower holds the lock for reading from its check of the role until the log has queued
+    /// its append or truncation. A change of the role holds the lock for writing. So no append of an old
+    /// epoch is queued after the role has changed (rules L11, F7). An append that was queued earlier may
+    /// still be running, and the next role begins only when that append is done.
+    ///
+    /// Lock order: first this lock, then the locks of the log, then `active`, then the locks of the waiting
+    /// requests.
     assigned: RwLock<Assigned>,
+    /// What the replica does in its assigned role.
+    ///
+    /// The variant changes only while the role lock is held for writing. Whoever holds both locks can rely on
+    /// these invariants, which debug builds check after each change of the role and each applied image:
+    ///
+    /// - The assigned role is [`Role::Leader`] if and only if this is `Single`, `Leader`, or `Starting` with
+    ///   [`Start::leads`] set.
+    /// - The state in `Leader`, and the partition record in [`Start::leads`], have the leader epoch of the
+    ///   assigned role.
+    ///
+    /// Without the role lock, the two fields may belong to different roles. A replica of the variant
+    /// `Follower` need not have a leader: an offline or closed replica has that variant too.
+    ///
+    /// A leader advances the high watermark under this lock. The high watermark in `Leader` begins at or
+    /// below the log end offset, and never goes back (rule L3). Debug builds check both. The log's own high
+    /// watermark can differ from it: that value also rises with the log start offset, and it falls when the
+    /// log is truncated or loses its end, which happens without this lock.
     active: Mutex<ActiveRole>,
-    /// Wakes requests that wait for a higher high watermark.
+    /// Wakes the requests that wait for a change of the high watermark, the role or a follower's log start
+    /// offset.
     committed: Notify,
-    /// Fetches that read this partition.
+    /// The fetches that wait for changes of this partition.
     watches: FetchWaiters,
-    /// Appended bytes that are not committed yet.
+    /// An estimate of the appended bytes that are not committed yet. Waiting fetches use it to decide whether
+    /// enough bytes have arrived.
     uncommitted_bytes: AtomicI64,
-    /// Whether it has appended as leader since the last [`Partition::begin_check_interval`].
+    /// Whether the replica has appended as the leader of a replicated partition since the last call of
+    /// [`Partition::begin_check_interval`].
     has_appends: AtomicBool,
-    /// Whether it has ever taken acks=0 or 1 as the leader of a replicated partition.
+    /// Whether this process has ever accepted a write with acks=0 or acks=1 as the leader of this partition
+    /// while it was replicated (rule L15).
     has_unreplicated_writes: AtomicBool,
-    /// See [`Partition::has_missed`].
+    /// The last epoch in which this process led the partition, or found that the leader has all records of
+    /// this log. It is -1 before that, and after a restore of etcd. [`Partition::has_missed`] reads it.
     compared_epoch: AtomicI32,
     waiting_appends: Arc<producer_queue::WaitingAppends>,
     partition_events: Arc<PartitionEvents>,
     traffic: Traffic,
-    /// The losses of all replicas of this broker.
+    /// The lost records of all replicas of this broker. All partitions share this value.
     losses: Arc<Losses>,
-    /// See [`Partition::set_least_end`].
+    /// The offset that the log must reach before the next leadership begins. [`Partition::set_least_end`]
+    /// sets it, and the beginning of a leadership clears it.
     least_end: Mutex<Option<Shared<BoxFuture<'static, Offset>>>>,
-    /// The leader's last response has said that this follower may have missed a tombstone or marker.
+    /// Whether the leader's last response said that this follower may have missed a tombstone or a
+    /// transaction marker (rule F9).
     has_missed_removals: AtomicBool,
     me: Weak<Self>,
 }
 
-/// What the metadata image says about this replica.
+/// What the metadata image says about this replica, and the state that has to outlast a role.
 struct Assigned {
+    /// The assigned role, which may not have begun yet.
+    ///
+    /// Invariant: the pair of its leader epoch and `partition_epoch` never goes back, because older partition
+    /// records are ignored (rules E14, F7). The exception is a restore of etcd, after which
+    /// [`Partition::note_restore`] sets both to -1.
+    ///
+    /// The role need not be the one that the record names. A replica neither leads nor follows while it is
+    /// offline or closed, or if its log has a newer leader epoch than the record (rule E13).
     role: Role,
+    /// The partition epoch of the applied partition record, or -1 if no record is applied.
     partition_epoch: PartitionEpoch,
-    /// This broker is in the ISR.
+    /// Whether the applied partition record has this broker in the ISR.
     in_sync: bool,
-    /// As in the applied record.
+    /// The epoch of the last election whose winner may have lacked acknowledged records, according to the
+    /// applied partition record.
     unclean_epoch: Option<LeaderEpoch>,
+    /// The last epoch in which a leader succeeded itself with a new registration, according to the applied
+    /// partition record.
     reelected_epoch: Option<LeaderEpoch>,
-    /// The newest epoch in which it led or followed since the start of this process; -1 if there is none.
+    /// The epoch of the last role that has begun in this process, or -1 if none has. It is at most the epoch
+    /// of `role`, except between a restore of etcd and the beginning of the next role.
     last_begun: LeaderEpoch,
-    /// Set while the replica is offline: it then neither leads nor follows, whatever the image contains.
+    /// The reason and the progress of a replica that is offline.
+    ///
+    /// Invariant: while this is set, `role` is [`Role::NotLeader`] without a leader, whatever the image says.
+    /// Debug builds check that.
     offline_state: Option<offline::OfflineReplica>,
-    /// An ISR change with an unknown outcome from the last leadership. It still counts if this broker leads again in the same epoch.
+    /// An ISR change of the last leadership whose outcome is unknown. It still counts if this broker leads
+    /// again in the same epoch.
     unsettled: Option<Box<UnsettledChange>>,
-    /// The last hand-over because of broken links (rule L15).
+    /// The last time that this replica handed its leadership over because its links to the followers were
+    /// broken (rule L15).
     hand_over: Option<Box<HandOver>>,
 }
 
-/// What this replica does in the epoch of [`Assigned::role`]. The leader's state is boxed because it is large and most replicas follow.
+/// What this replica does in the epoch of [`Assigned::role`]. The leader's state is boxed because it is large
+/// and most replicas follow.
 enum ActiveRole {
-    /// Nothing yet: the log is not recovered, or an append of the previous role is in progress.
+    /// The role has not begun, for example because the log is not recovered, or because an append of the
+    /// previous role is in progress.
     Starting(Start),
-    /// It leads as the only replica: a record is committed as soon as it is appended (rule L3 with one replica).
+    /// The replica leads and is the only replica, so a record is committed as soon as it is appended (rule L3
+    /// with one replica).
     Single,
-    /// It leads a replicated partition.
+    /// The replica leads a partition that has other replicas.
     Leader(Box<Leader>),
-    /// It follows the leader, if there is one.
+    /// The replica does not lead. It follows the leader if the assigned role names a leader.
     Follower {
-        /// The leader's log start; `None` until its first response.
+        /// The leader's log start offset, or `None` until the leader's first response.
         leader_start: Option<Offset>,
     },
 }
 
-/// The role that begins next.
+/// A role that is assigned and has not begun yet.
+///
+/// Invariant: `waits_for` and `restores` are set only if `leads` is set. Debug builds check that.
 #[derive(Default)]
 struct Start {
-    /// The wait for the log. Its address also distinguishes this start from later ones.
+    /// The wait for the log, which all requests share. Its address also distinguishes this start from later
+    /// starts.
     id: Arc<transition::RoleTransition>,
-    /// `None`: it follows.
+    /// The metadata with which the replica will lead, or `None` if it will not lead.
     leads: Option<Box<Applied>>,
-    /// The role begins only when the log continues the manifest of this one (rule R6).
+    /// If this is set, the role begins only when the log continues the records that this tier leader's
+    /// manifest lists (rule R6).
     waits_for: Option<Arc<TierLeader>>,
-    /// The role begins only when the log has the records of this backup.
+    /// If this is set, the role begins only when the log has been compared with this backup, and has got the
+    /// records that it lacked.
     restores: Option<Arc<LogRestore>>,
 }
 
 impl Partition {
-    /// Creates a partition with its opened log; it has no role until [`Partition::apply`]. `partition_events` queues it when a change of its
-    /// ISR is due.
+    /// Creates a partition for an opened log. The partition has no role until [`Partition::apply`] is called.
+    /// It adds itself to `partition_events` when it needs work from the broker, such as a change of its ISR.
     pub fn new(
         name: TopicPartition,
         topic_id: TopicId,
@@ -194,7 +279,8 @@ impl Partition {
     ) -> Arc<Self> {
         Arc::new_cyclic(|me: &Weak<Self>| {
             let partition = Weak::clone(me);
-            // The log calls this in the order of its appends, also for those on a storage thread.
+            // The log calls this listener in the order of its appends, also for appends that run on a storage
+            // thread.
             log.on_append(move |log_end_offset, size_bytes| {
                 if let Some(partition) = partition.upgrade() {
                     partition.appended(log_end_offset, size_bytes);
@@ -203,7 +289,8 @@ impl Partition {
             let partition = Weak::clone(me);
             log.on_damage(move || {
                 if let Some(partition) = partition.upgrade() {
-                    // The broker task that takes the replica offline also repairs the log.
+                    // The receiver is not needed: a task of the broker finds the offline replica and repairs
+                    // its log.
                     drop(partition.take_offline(partition.kind_of_damage()));
                 }
             });
@@ -248,7 +335,7 @@ impl Partition {
         Weak::clone(&self.me)
     }
 
-    /// Its topic and index.
+    /// Returns the topic name and the partition index.
     pub const fn name(&self) -> &TopicPartition {
         &self.name
     }
@@ -257,12 +344,12 @@ impl Partition {
         self.topic_id
     }
 
-    /// Its topic id and index.
+    /// Returns the topic id and the partition index.
     pub const fn id(&self) -> (TopicId, i32) {
         (self.topic_id, self.name.partition)
     }
 
-    /// Counters of produced and fetched data.
+    /// Returns the counters of the data that was produced to this partition and fetched from it.
     pub const fn traffic(&self) -> &Traffic {
         &self.traffic
     }
@@ -271,12 +358,14 @@ impl Partition {
         &self.log
     }
 
+    /// Returns the assigned role, which may not have begun yet. [`Partition::ready`] waits for its beginning.
     pub fn role(&self) -> Role {
         self.assigned.read().role
     }
 
-    /// The newest epoch of the log and the epoch of the image, if the log's is newer: every epoch was in etcd before it was in a log,
-    /// so etcd was restored to an earlier state. `None` while the log is not recovered.
+    /// Returns the newest leader epoch of the log and the leader epoch of the applied partition record, if
+    /// the log's epoch is newer. Every epoch is in etcd before it is in a log, so this shows that etcd was
+    /// restored to an earlier state (rule E13). Returns `None` while the log is not recovered.
     pub fn rolled_back(&self) -> Option<(LeaderEpoch, LeaderEpoch)> {
         self.rolled_back_to(self.role().epoch())
     }
@@ -289,7 +378,7 @@ impl Partition {
         (LeaderEpoch(0) <= now && now < seen && !mutated(Mutation::E13Believes)).then_some((seen, now))
     }
 
-    /// The leader and its epoch, if another broker leads.
+    /// Returns the leader and its epoch, if this replica's role is to follow another broker.
     pub fn following(&self) -> Option<(BrokerId, LeaderEpoch)> {
         match self.role() {
             Role::NotLeader { leader: Some(leader), epoch } => Some((leader, epoch)),
@@ -297,12 +386,13 @@ impl Partition {
         }
     }
 
-    /// The partition epoch of the applied record; -1 before the first.
+    /// Returns the partition epoch of the applied partition record, or -1 if no record is applied.
     pub fn partition_epoch(&self) -> PartitionEpoch {
         self.assigned.read().partition_epoch
     }
 
-    /// Checks that this broker leads, and that `current_leader_epoch` of a request is the current one.
+    /// Checks that this broker leads, and that a request's `current_leader_epoch`, if it has one, is the
+    /// current leader epoch (rule L8). Returns the current leader epoch.
     pub fn check_leader(
         &self,
         current_leader_epoch: Option<LeaderEpoch>,
@@ -330,7 +420,8 @@ impl Partition {
         PartitionError::NotLeader { partition: self.name.clone(), leader, epoch }
     }
 
-    /// Calls `look` with the leader's core, if this broker leads a replicated partition.
+    /// Calls `read` with the leader's state, if this broker has begun to lead a replicated partition. Appends
+    /// wait for `read`, so it must be short.
     pub fn with_leader<T>(&self, read: impl FnOnce(&Leader) -> T) -> Option<T> {
         match &*self.active.lock() {
             ActiveRole::Leader(leader) => Some(read(leader)),
@@ -338,8 +429,9 @@ impl Partition {
         }
     }
 
-    /// Adds this partition to the changes of `watch`, under the name `key`, after every change that concerns it: new records, a new high
-    /// watermark, and a change of the role or the image.
+    /// Subscribes the fetch `watch` to this partition. The partition then adds `key` to the fetch's list of
+    /// changed partitions after every change that concerns the fetch: new records, a new high watermark, or a
+    /// change of the role or the image.
     #[inline]
     pub fn watch(&self, watch: &Arc<FetchWaiter>, key: &PartitionKey) {
         self.watches.add(watch, key);
@@ -351,7 +443,8 @@ impl Partition {
         self.watches.role_changed();
     }
 
-    /// Ends the role permanently: the topic is deleted or the broker stops.
+    /// Ends the role, because the topic is deleted, the replica has moved away or the broker stops. The
+    /// replica neither leads nor follows unless [`Partition::apply`] is called again.
     pub fn close(&self) {
         self.end_role(self.assigned.write());
     }
@@ -380,7 +473,7 @@ impl EpochLog for Log {
     }
 }
 
-/// Checks that a request has the current leader epoch (rule L8); `None`: the request has no epoch.
+/// Checks that a request has the current leader epoch (rule L8). A request without an epoch passes.
 #[inline]
 fn check_epoch(got: Option<LeaderEpoch>, current: LeaderEpoch) -> Result<(), PartitionError> {
     match got {

@@ -1,4 +1,8 @@
-//! An offline replica: its broker removes it from the partition's record (rules S9, B5).
+//! Takes a replica offline, and brings it back online (rules S9, B5).
+//!
+//! An offline replica neither leads nor follows. Its broker removes it from the ISR in the partition record,
+//! which is the partition's state in etcd, so that the other replicas go on without it. [`offline::decide`]
+//! computes that change.
 
 use std::sync::atomic::Ordering;
 
@@ -12,37 +16,44 @@ use super::Partition;
 use crate::election::ElectionRules;
 use crate::offline::{self, Decision, OfflineReason, Stage};
 
+/// Why a replica is offline, and how far its removal from the partition record has come.
 pub(super) struct OfflineReplica {
     reason: OfflineReason,
-    /// The newest leader epoch in which it led or followed.
+    /// The leader epoch of the last role that had begun when the replica went offline.
     last_role: LeaderEpoch,
     stage: watch::Sender<Stage>,
-    /// The role was applied since the replica went offline, so it does not fetch any more. Before that, the leader could add it to
-    /// the ISR again.
+    /// Whether an image was applied since the replica went offline, which stops its fetches. Until then, the
+    /// leader could add the replica to the ISR again.
     pub applied: bool,
+    /// Whether a change of the partition record has been sent to etcd and has no outcome yet.
     in_flight: bool,
 }
 
 impl Partition {
-    /// Takes this replica offline for `reason`: it neither leads nor follows nor sends ballots, and its broker removes it
-    /// from the record in etcd ([`offline::decide`]), with retries. The offline state is not stored on the disk: after a restart the
-    /// reason must be found again, so the damaged files must stay until [`Stage::Replaceable`].
+    /// Takes this replica offline for `reason`. It then neither leads nor follows, and does not try to be
+    /// elected. Its broker removes it from the partition record in etcd ([`offline::decide`]), and retries
+    /// until that succeeds. The offline state is not stored on the disk. A restart must find the reason
+    /// again, so the damaged files must stay until [`Stage::Replaceable`].
     ///
-    /// The returned receiver follows the [`Stage`]. At [`Stage::Replaceable`] another replica leads: the caller repairs the log, for
-    /// example by truncating it before the damage, and calls [`Partition::rejoin`]. Any stage can follow any other: a last copy
-    /// becomes replaceable as soon as another replica leads. A second call can only replace a temporary reason by one that needs a repair.
+    /// The returned receiver shows the [`Stage`] of the removal. At [`Stage::Replaceable`] another replica
+    /// leads. The caller may then repair the log, for example by truncating it before the damage, and call
+    /// [`Partition::rejoin`]. Any stage can follow any other: the last copy becomes replaceable as soon as
+    /// another replica leads.
+    ///
+    /// If the replica is already offline, this call can only replace a temporary reason by a reason that
+    /// needs a repair.
     pub fn take_offline(&self, reason: OfflineReason) -> watch::Receiver<Stage> {
         let mut assigned = self.assigned.write();
         if let Some(offline_state) = &mut assigned.offline_state {
             if offline_state.reason.is_temporary() && !reason.is_temporary() {
                 offline_state.reason = reason;
-                // For a temporary reason, the replica has stayed in the ELR.
+                // The temporary reason has let the replica stay in the ELR, which it must now leave.
                 offline_state.stage.send_replace(Stage::Pending);
                 self.partition_events.busy.add(self);
             }
             return offline_state.stage.subscribe();
         }
-        // A new disk lacks all logs: the caller logs one line for them.
+        // A new disk lacks all logs, so the caller writes one log line for all of them.
         if reason != OfflineReason::Gone {
             warn!(partition = %self.name, reason = reason.reason(), "replica is offline");
         }
@@ -56,7 +67,7 @@ impl Partition {
         stages
     }
 
-    /// Why the replica must go offline after the opening of its log has found damage.
+    /// Returns the reason for which the replica goes offline after damage was found while its log was opened.
     pub(super) fn kind_of_damage(&self) -> OfflineReason {
         if self.log.lacks_directory() {
             OfflineReason::Gone
@@ -67,20 +78,22 @@ impl Partition {
         }
     }
 
-    /// Why this replica is offline; `None` if it is online.
+    /// Returns why this replica is offline and how far its removal from the partition record has come, or
+    /// `None` if the replica is online.
     pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {
         let assigned = self.assigned.read();
         assigned.offline_state.as_ref().map(|it| (it.reason, *it.stage.borrow()))
     }
 
-    /// Follows the [`Stage`] of a replica that is offline until it is repaired. `None` if it is online, or offline for a temporary reason.
+    /// Returns a receiver of the [`Stage`] of a replica that stays offline until it is repaired. Returns
+    /// `None` if the replica is online, or offline for a temporary reason.
     pub fn stages_of_repair(&self) -> Option<watch::Receiver<Stage>> {
         let assigned = self.assigned.read();
         assigned.offline_state.as_ref().filter(|it| !it.reason.is_temporary()).map(|it| it.stage.subscribe())
     }
 
-    /// Brings the replica back online: it takes its role from the newest image. The log must be intact to its end, or be the best copy
-    /// that exists.
+    /// Brings the replica back online, and asks the broker to assign its role from the newest image. The log
+    /// must be intact to its end, or be the best copy that exists.
     pub fn rejoin(&self) {
         let Some(offline_state) = self.assigned.write().offline_state.take() else { return };
         self.has_missed_removals.store(false, Ordering::Relaxed);
@@ -90,8 +103,9 @@ impl Partition {
         self.partition_events.request_roles();
     }
 
-    /// Returns the change that removes this replica from the record, if `image` requires one, and marks it as sent until
-    /// [`Partition::end_offline_change`].
+    /// Returns the change that removes this offline replica from the partition record, if `image` requires a
+    /// change. No further change is returned until [`Partition::end_offline_change`] is called. If nothing
+    /// has to be written, this updates the replica's [`Stage`].
     pub fn next_offline_change(
         &self,
         image: &ClusterImage,
@@ -113,7 +127,10 @@ impl Partition {
                 let is_new =
                     offline_state.stage.send_if_modified(|known| std::mem::replace(known, stage) != stage);
                 if is_new && stage == Stage::LastCopy {
-                    warn!(partition = %self.name, reason = reason.reason(), "no other replica has the committed records");
+                    warn!(
+                        partition = %self.name, reason = reason.reason(),
+                        "no other replica has the committed records"
+                    );
                 }
                 if !reason.is_temporary() {
                     self.partition_events.to_repair.add(self);
@@ -123,7 +140,8 @@ impl Partition {
         }
     }
 
-    /// Call this when the change has an outcome, also an unknown one. The image shows the outcome.
+    /// Lets [`Partition::next_offline_change`] return a change again. Call this when the last change has an
+    /// outcome, even an unknown outcome: the image shows whether the change was written.
     pub fn end_offline_change(&self) {
         if let Some(offline_state) = &mut self.assigned.write().offline_state {
             offline_state.in_flight = false;

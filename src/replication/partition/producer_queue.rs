@@ -1,4 +1,9 @@
-//! Keeps the order of appends that cannot be stored immediately.
+//! Keeps the order of a producer's appends while they cannot be stored, for example because the role has not
+//! begun or the transaction coordinator has not answered.
+//!
+//! For example, batch 1 of a producer waits for the coordinator. Batch 2 then queues behind it, although it
+//! could be stored at once. If batch 1 fails, batch 2 fails too. A batch that arrives after the failure may
+//! be the producer's retry, and is stored.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -10,11 +15,14 @@ use parking_lot::Mutex;
 use tokio::sync::oneshot;
 use tokio_util::sync::CancellationToken;
 
-/// The appends that wait, by producer. Those of one producer are stored one after another, in the order in which they arrived.
+/// The waiting appends of one partition, by producer. The appends of one producer are stored one after
+/// another, in the order in which they arrived.
 #[derive(Debug, Default)]
 pub(super) struct WaitingAppends {
+    /// Invariant: a producer has a queue exactly as long as it has an [`AppendPermit`] that is neither
+    /// dropped nor cancelled.
     queues: Mutex<HashMap<ProducerId, ProducerQueue>>,
-    /// The number of appends. While it is 0, nothing is locked.
+    /// The number of waiting appends of all producers. While it is 0, [`WaitingAppends::has`] takes no lock.
     count: AtomicUsize,
 }
 
@@ -29,7 +37,7 @@ struct ProducerQueue {
 }
 
 impl WaitingAppends {
-    /// Whether an append of this producer waits. A later one must then wait too.
+    /// Returns whether an append of this producer is waiting. The producer's next append must then wait too.
     pub fn has(&self, producer: ProducerId) -> bool {
         self.count.load(Ordering::Acquire) > 0 && self.queues.lock().contains_key(&producer)
     }
@@ -49,7 +57,7 @@ impl WaitingAppends {
         AppendPermit { appends, producer, before, failed_before: queue.failed, cancelled, _done: done }
     }
 
-    /// Fails all appends that wait. Later ones do not wait for them.
+    /// Cancels all waiting appends. Later appends do not wait for them.
     pub fn cancel(&self) {
         let mut queues = self.queues.lock();
         queues.drain().for_each(|(_, queue)| queue.cancelled.cancel());
@@ -63,11 +71,12 @@ pub(super) struct AppendPermit {
     appends: Arc<WaitingAppends>,
     producer: ProducerId,
     before: Option<oneshot::Receiver<()>>,
-    /// The number of failed appends when this one joined.
+    /// The queue's count of failed appends at the time when this append joined it.
     failed_before: usize,
-    /// Once this is cancelled, the producer's queue belongs to later appends.
+    /// Cancelled by [`WaitingAppends::cancel`]. From then on, the producer's queue belongs to later appends,
+    /// and this permit must not change it.
     cancelled: CancellationToken,
-    /// Dropping it resolves the receiver of the next append.
+    /// Dropping this sender wakes the next append in the queue.
     _done: oneshot::Sender<()>,
 }
 
@@ -85,7 +94,7 @@ impl AppendPermit {
         self.cancelled.cancelled().await;
     }
 
-    /// Notes that this append failed: those that wait behind it now must not be stored without it.
+    /// Notes that this append has failed. The appends that now wait behind it must not be stored without it.
     pub fn fail(&self) {
         let mut queues = self.appends.queues.lock();
         if self.cancelled.is_cancelled() {
@@ -98,7 +107,7 @@ impl AppendPermit {
         }
     }
 
-    /// Whether an append before this one has failed since this one joined.
+    /// Returns whether an earlier append of the producer has failed since this append joined the queue.
     pub fn follows_failure(&self) -> bool {
         self.appends.queues.lock().get(&self.producer).is_some_and(|queue| queue.failed != self.failed_before)
     }
@@ -122,7 +131,9 @@ impl Drop for AppendPermit {
     }
 }
 
-/// The producer whose order a batch has to keep; -1 if there is none. A transaction marker is not queued: the next batch may wait for it.
+/// Returns the producer in whose queue a batch waits, or -1 if the batch has no producer. A batch with an
+/// unreadable header gets -1, and the log refuses it later. A transaction marker gets -1 too: it must not
+/// queue behind its producer's next batch, which may be waiting for the marker.
 pub(super) fn producer_of(batch: &ProducedBatch) -> ProducerId {
     let header = batch.header.ok().filter(|header| !header.is_control());
     ProducerId(header.map_or(-1, |header| header.producer_id))

@@ -1,4 +1,5 @@
-//! Reads of consumers: from the leader, or from a follower that the leader recommended (KIP-392).
+//! Decides which replica serves a consumer: the leader, or a follower that the leader has recommended
+//! (KIP-392).
 
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset};
 use ketcd_metadata::image::ClusterImage;
@@ -9,17 +10,18 @@ use crate::replica_selector::{self, ClientMetadata, ReplicaOffsets};
 /// The role in which this broker serves a consumer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
-    /// It leads the partition.
+    /// This broker leads the partition.
     Leader,
-    /// It follows a leader.
+    /// This broker follows a leader.
     Follower {
-        /// It is in the ISR.
+        /// Whether this broker is in the ISR.
         in_sync: bool,
     },
 }
 
 impl Partition {
-    /// Checks that a consumer with `current_leader_epoch` may read here. A follower serves consumers while it has a leader.
+    /// Checks that a consumer with `current_leader_epoch` may read here. A follower serves consumers while it
+    /// has a leader.
     #[inline]
     pub fn check_source(&self, current_leader_epoch: Option<LeaderEpoch>) -> Result<Source, PartitionError> {
         let assigned = self.assigned.read();
@@ -33,7 +35,7 @@ impl Partition {
         }
     }
 
-    /// The offsets of this replica for reads from a follower.
+    /// Returns the offsets of this replica that decide how a follower answers a consumer's fetch.
     pub fn offsets(&self, in_sync: bool) -> ReplicaOffsets {
         let leader_start = match &*self.active.lock() {
             ActiveRole::Follower { leader_start } => *leader_start,
@@ -48,7 +50,9 @@ impl Partition {
         }
     }
 
-    /// As leader: the replica that a consumer at `place` should read from instead, from `offset` on.
+    /// Returns the follower from which a consumer at `place` should read the records from `offset` on.
+    /// Returns `None` if the consumer should stay here, or if this broker does not lead a replicated
+    /// partition.
     pub fn nearest(
         &self,
         image: &ClusterImage,

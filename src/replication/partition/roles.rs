@@ -1,4 +1,13 @@
-//! Applies the role from the image to a partition, and begins and ends roles.
+//! Assigns the role that the metadata image gives to a replica, and begins and ends roles.
+//!
+//! A change of the role has two steps. `take_role` ends the old role and assigns the new role at once.
+//! `begin` lets the new role work when the log is ready: the log is recovered, no append of the old role is
+//! in progress, and a leader's log has caught up with the bucket. If there is nothing to wait for, the second
+//! step follows immediately. Otherwise a caller of [`Partition::ready`] takes it.
+//!
+//! For example, a leader of epoch 4 is still writing offset 99 when it becomes a follower in epoch 5. If it
+//! fetched at once, it would ask for offset 99 and then find its own record at that offset. So it begins to
+//! follow only when its log ends at 100.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -15,30 +24,31 @@ use super::{ActiveRole, Assigned, Partition, Role, Start};
 use crate::leader::{Leader, Rules};
 use crate::members;
 
-/// The log message for [`Partition::rolled_back`].
-const ROLLED_BACK: &str = "etcd knows an older leader epoch than this log: it was restored from a backup. The replica neither leads nor \
-follows before a new leader epoch begins: `ketcd meta restore` brings the newer metadata back, or accepts the older";
+/// The message that is logged when a log has a newer leader epoch than etcd ([`Partition::rolled_back`]).
+const ROLLED_BACK: &str = "etcd knows an older leader epoch than this log: it was restored from a backup. \
+    The replica neither leads nor follows before a new leader epoch begins: `ketcd meta restore` brings \
+    the newer metadata back, or accepts the older";
 
-/// The part of an image that one partition needs.
+/// The metadata and the settings from which [`Partition::apply`] derives the role of one replica.
 #[derive(Debug, Clone)]
 pub struct Applied {
-    /// The partition's state.
+    /// The partition record: the leader, the epochs, the replicas and the ISR.
     pub state: Arc<PartitionImage>,
-    /// The image that contains it.
+    /// The metadata image that contains `state`.
     pub image: Arc<ClusterImage>,
     /// This broker and its broker epoch.
     pub me: ReplicaEntry,
-    /// The configuration of the leader.
+    /// The settings that apply if this broker leads.
     pub rules: Rules,
 }
 
 impl Applied {
-    /// Whether this broker has the only replica: any registration of it may lead then.
+    /// Returns whether this broker has the only replica. Any registration of this broker may lead then.
     fn is_single(&self) -> bool {
         self.state.replicas.as_slice() == [self.me.id]
     }
 
-    /// Whether this broker is registered, and the recorded leader is not.
+    /// Returns whether this broker is registered, and the leader in the partition record is not.
     fn could_be_elected(&self) -> bool {
         self.image.is_registered(self.me)
             && !self.state.leader.is_some_and(|leader| self.image.is_registered(leader))
@@ -46,7 +56,7 @@ impl Applied {
 }
 
 impl ActiveRole {
-    /// Whether it leads as the only replica, or will.
+    /// Returns whether the replica leads as the only replica, or will do so when its role begins.
     fn is_single(&self) -> bool {
         match self {
             Self::Starting(Start { leads: Some(applied), .. }) => applied.is_single(),
@@ -54,7 +64,8 @@ impl ActiveRole {
         }
     }
 
-    /// The registration of a leader of a replicated partition.
+    /// Returns the registration with which this broker leads a replicated partition, or will lead it when the
+    /// role begins.
     fn leads_as(&self) -> Option<ReplicaEntry> {
         match self {
             Self::Leader(leader) => Some(leader.me),
@@ -67,11 +78,13 @@ impl ActiveRole {
 }
 
 impl Partition {
-    /// Applies the role that this broker has in the image. A state that is older than the applied one is ignored (rules E14, F7). Returns
-    /// whether the role changed. A new role serves requests when [`Partition::ready`] has returned.
+    /// Assigns the role that this broker has in the image, and returns whether the role has changed. A
+    /// partition record that is older than the applied record is ignored (rules E14, F7). A new role serves
+    /// requests when [`Partition::ready`] has returned.
     ///
-    /// A process leads only if the record names one of its own registrations (rule E3), so `me` contains the broker epoch. With a
-    /// single replica no other broker can have led since, so any registration of this broker may lead.
+    /// A process leads only if the record names its own registration (rule E3), so [`Applied::me`] includes
+    /// the broker epoch. If the partition has a single replica, no other broker can have led in between, so
+    /// any registration of this broker may lead.
     pub fn apply(&self, applied: &Applied) -> bool {
         let partition = &applied.state;
         let me = applied.me;
@@ -79,9 +92,11 @@ impl Partition {
         let leads = partition.leader.is_some_and(|leader| {
             leader.id == me.id && (leader.epoch == me.epoch || single || mutated(Mutation::E3LeadsOn))
         });
-        // Rule E5: only the record makes a leader, not a valid lease or a ballot that was sent.
+        // Only the partition record makes a leader. A valid lease does not, and neither does a ballot, the
+        // transaction with which a broker tries to elect itself (rule E5).
         let leads = leads || (mutated(Mutation::E5LeaseIsProof) && applied.could_be_elected());
-        // Rule R6 needs the manifest.
+        // A log that may be behind the bucket must be compared with the manifest first (rule R6). That is
+        // impossible while the tier's metadata cannot be read.
         let leads = leads
             && !(self.tier.load().is_some()
                 && self.is_tier_unknown(applied)
@@ -128,7 +143,7 @@ impl Partition {
         let leads_alone = single && matches!(role, Role::Leader { .. });
         let is_same_role = assigned.role == role && self.active.lock().is_single() == leads_alone;
         if is_same_role && !self.must_compare_again(applied) {
-            // Tiering may have been enabled.
+            // The role stays, but tiering may have been enabled for the topic.
             if matches!(role, Role::Leader { .. })
                 && let Some(leader) = self.lead_tier(applied)
                 && self.starting().is_none()
@@ -146,8 +161,9 @@ impl Partition {
         true
     }
 
-    /// Ends a leadership whose registration has ended (rule E3). Needed if etcd was restored from a backup and the record that made
-    /// this broker the leader is gone.
+    /// Ends a leadership that belongs to an earlier registration of this broker (rule E3), and returns
+    /// whether there was such a leadership. After etcd was restored from a backup, its partition record is
+    /// older than the applied record and is ignored, so nothing else would end the leadership.
     fn ends_with_registration(&self, assigned: RwLockWriteGuard<'_, Assigned>, me: ReplicaEntry) -> bool {
         let leads_as = self.active.lock().leads_as();
         if leads_as.is_none_or(|leads_as| leads_as == me) || mutated(Mutation::E3LeadsOn) {
@@ -157,7 +173,8 @@ impl Partition {
         true
     }
 
-    /// Ends the role after a restore of etcd, and lets any record follow: that of a backup may be older than the applied one.
+    /// Ends the role after a restore of etcd, and forgets the applied epochs. The next partition record is
+    /// then accepted even if it comes from a backup and is older than the last record.
     pub fn note_restore(&self) {
         self.compared_epoch.store(-1, Ordering::Relaxed);
         let mut assigned = self.assigned.write();
@@ -165,15 +182,16 @@ impl Partition {
         self.take_role(assigned, Role::NotLeader { leader: None, epoch: LeaderEpoch(-1) }, None);
     }
 
-    /// The replica neither leads nor follows until the next role.
+    /// Ends the role and keeps its epoch. The replica neither leads nor follows until it gets the next role.
     pub(super) fn end_role(&self, assigned: RwLockWriteGuard<'_, Assigned>) {
         let role = Role::NotLeader { leader: None, epoch: assigned.role.epoch() };
         self.take_role(assigned, role, None);
     }
 
-    /// Replaces the role by `role`, which begins now, or when all appends of the earlier role are done. `leads` is set for a leader.
+    /// Ends the current role and assigns `role`. The new role begins now if the log is ready, and otherwise
+    /// in [`Partition::ready`]. `leads` must be set if and only if `role` is [`Role::Leader`].
     fn take_role(&self, mut assigned: RwLockWriteGuard<'_, Assigned>, role: Role, leads: Option<Applied>) {
-        // The old epoch ends first: its waiting requests fail from here on (rule L11).
+        // The old role ends first, so that its waiting requests fail from here on (rule L11).
         self.tier().inspect(|tier| tier.resign());
 
         let waits_for = leads.as_ref().and_then(|applied| {
@@ -202,7 +220,7 @@ impl Partition {
         self.end_waits();
     }
 
-    /// Applies a newer image without a change of the role.
+    /// Passes a newer image to a role that has not changed.
     fn observe(&self, applied: &Applied) {
         let mut active = self.active.lock();
         match &mut *active {
@@ -212,7 +230,7 @@ impl Partition {
                     leader.observe(&applied.state, &applied.image, applied.rules, self.clock.elapsed());
                 self.advance(leader);
                 drop(active);
-                // DeleteRecords may be waiting for a follower that has just left.
+                // DeleteRecords may be waiting for a follower that has just left the ISR or stopped.
                 self.committed.notify_waiters();
                 self.request_isr_check();
                 if awaits_fetch {
@@ -230,8 +248,9 @@ impl Partition {
         if is_busy { &self.partition_events.busy } else { &self.partition_events.idle }.add(self);
     }
 
-    /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), all appends of an earlier role
-    /// are done, and the log continues the records in the bucket (rule R6). Usually returns immediately.
+    /// Waits until the role has begun: the log is recovered after an unclean shutdown (rule B3), all appends
+    /// of an earlier role are done, and the log continues the records in the bucket (rule R6). Usually
+    /// returns immediately.
     pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         let Some(mut id) = self.starting() else { return MaybeFuture::Ready(Ok(())) };
         let mut settled = match self.settle(&id) {
@@ -251,13 +270,14 @@ impl Partition {
         }))
     }
 
-    /// Whether [`Partition::ready`] has something to do.
+    /// Returns whether the assigned role has not begun yet, so that a request must call [`Partition::ready`]
+    /// first.
     #[inline]
     pub fn is_role_starting(&self) -> bool {
         matches!(*self.active.lock(), ActiveRole::Starting(_))
     }
 
-    /// The id of the start that is in progress.
+    /// Returns the id of the start that is in progress, or `None` if the role has begun.
     pub(super) fn starting(&self) -> Option<Arc<RoleTransition>> {
         match &*self.active.lock() {
             ActiveRole::Starting(start) => Some(Arc::clone(&start.id)),
@@ -265,6 +285,7 @@ impl Partition {
         }
     }
 
+    /// Waits until the log is ready for the role that the start `id` will begin.
     fn settle(self: &Arc<Self>, id: &Arc<RoleTransition>) -> MaybeFuture<Result<(), Unusable>> {
         let waits_for = match &*self.active.lock() {
             ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => {
@@ -272,8 +293,8 @@ impl Partition {
             }
             _ => (None, None),
         };
-        // Until the role has begun, every caller waits for the appends of the earlier role: no caller may begin the role while others
-        // still wait.
+        // Until the role has begun, every caller waits for the appends of the earlier role: no caller may
+        // begin the role while others still wait.
         let settle_log = || match waits_for {
             (Some(leader), _) => {
                 MaybeFuture::Pending(Box::pin(Arc::clone(self).catch_up_with_bucket(leader)))
@@ -287,13 +308,13 @@ impl Partition {
         id.join(|| self.then_skip_to_least_end(settle_log(), id))
     }
 
-    /// Whether all appends of earlier roles are done. The log queued them under the lock of their role, and a storage thread may
-    /// still be writing them.
+    /// Returns whether all appends of earlier roles are done. They were queued under the role lock, but a
+    /// storage thread may still be writing them.
     fn is_settled(&self) -> bool {
         self.log.is_settled() || mutated(Mutation::L1Unsettled)
     }
 
-    /// Completes the start `id`, if it is still in progress.
+    /// Begins the assigned role, if the start `id` is still in progress. The log must be ready for the role.
     fn begin(&self, id: &Arc<RoleTransition>) {
         let mut assigned = self.assigned.write();
         let mut leads = match &*self.active.lock() {
@@ -303,7 +324,8 @@ impl Partition {
 
         let epoch = assigned.role.epoch();
         if let Some((seen, now)) = self.rolled_back_to(epoch) {
-            // Rule E13: as leader it would use an epoch twice, as follower it would truncate acknowledged records.
+            // As leader, the replica would use an epoch twice. As follower, it would truncate acknowledged
+            // records (rule E13).
             error!(partition = %self.name, %seen, %now, "{ROLLED_BACK}");
             self.partition_events.troubled.add(self);
             assigned.role = Role::NotLeader { leader: None, epoch };
@@ -319,7 +341,8 @@ impl Partition {
         }
         assigned.last_begun = epoch;
 
-        // Requests see the new role when the offsets are set: "latest" must not go back (rule C2).
+        // Requests see the new role only after its offsets are set, because the latest offset of ListOffsets
+        // must not go back (rule C2).
         let log_end = self.log.log_end_offset();
         let mut active = self.active.lock();
         *active = match leads {

@@ -1,4 +1,13 @@
-//! A partition with a remote tier: its offsets across both tiers, and the beginning of its leadership (rule R6).
+//! A partition of a tiered topic: its offsets across the local log and the bucket, and the beginning of its
+//! leadership (rule R6).
+//!
+//! The *manifest* is the object in the bucket that lists the partition's remote segments. Only the leader
+//! loads it, through its [`TierLeader`]. Records are *evicted* when the local log deletes them because the
+//! bucket has them.
+//!
+//! For example, the manifest ends at offset 500, and an unclean election chooses a replica whose log ends
+//! at 300. If that leader appended at once, the offsets from 300 to 500 would name two different records. So
+//! its role waits for the manifest, and its log restarts at offset 500.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -18,16 +27,18 @@ use ketcd_tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLead
 use super::{ActiveRole, Applied, Partition, PartitionError, Start};
 use crate::tiered;
 
-/// Requests wait for a role that needs the bucket only during this time after the election.
+/// The longest wait of a request for a role that needs the bucket (rule R5). If the role waits for the
+/// manifest, the time counts from the election, so later requests fail at once.
 const BUCKET_WAIT: Duration = Duration::from_secs(1);
 
 impl Partition {
-    /// `None` unless the topic is tiered.
+    /// Returns the part of the partition that is in the bucket, or `None` if the topic is not tiered.
     pub fn tier(&self) -> Option<Arc<Tier>> {
         self.tier.load_full()
     }
 
-    /// To be called before [`Partition::apply`].
+    /// Replaces the partition's tier, and ends the leadership of the previous tier. Call this before
+    /// [`Partition::apply`].
     pub fn set_tier(&self, tier: Option<Arc<Tier>>) {
         if tier.is_some() {
             self.has_had_tier.store(true, Ordering::Release);
@@ -36,15 +47,18 @@ impl Partition {
         self.end_waits();
     }
 
-    /// `None` unless this broker leads a tiered partition, and has loaded its manifest.
+    /// Returns the list of the remote segments, if this broker leads a tiered partition and has loaded that
+    /// list.
     pub fn manifest(&self) -> Option<Arc<Manifest>> {
         self.tier()?.leader()?.manifest()
     }
 
-    /// The first offset that clients can read, in either tier. `None` while that is unknown (rule R4).
+    /// Returns the first offset that clients can read, from the local log or from the bucket. Returns `None`
+    /// while that is unknown, because the manifest is not loaded (rule R4).
     #[inline]
     pub fn start(&self) -> Option<Offset> {
-        // ORDER: the manifest has all that was evicted before.
+        // ORDER: the local start is read before the manifest, which then lists everything that was evicted
+        // before that start.
         let local_start = self.log.log_start_offset();
         if !self.has_had_tier.load(Ordering::Acquire) {
             return Some(local_start);
@@ -59,20 +73,24 @@ impl Partition {
         plan::start(self.manifest().as_deref(), local_start)
     }
 
-    /// A lower bound of [`Partition::start`], for responses that do not wait for the store.
+    /// Returns the first offset that clients can read, or 0 while that is unknown. This lower bound is for
+    /// responses that must not wait for the bucket.
     #[inline]
     pub fn start_or_zero(&self) -> Offset {
         self.start().unwrap_or_default()
     }
 
-    /// What reads and changes the bucket; `None` if the topic is not tiered.
+    /// Returns the object through which the leader reads and changes the bucket, or `None` if the topic is
+    /// not tiered. For a tiered topic, this fails if this broker does not lead the partition or its tier.
     pub fn tier_leader(&self) -> Result<Option<Arc<TierLeader>>, PartitionError> {
         let Some(tier) = self.tier() else { return Ok(None) };
         self.check_leader(None)?;
         Ok(Some(tier.leader().ok_or(TierError::ManifestUnknown)?))
     }
 
-    /// Reads at an offset before the local log. There are no records while they are downloaded: fetches that watch the partition are woken.
+    /// Reads from the bucket at an offset before the local log. The result has no records while they are
+    /// being downloaded, or if the topic has just stopped being tiered. The fetches that watch the partition
+    /// are woken when the download ends.
     pub fn read_remote(
         &self,
         from: Offset,
@@ -84,33 +102,37 @@ impl Partition {
         }
     }
 
-    /// The leader epoch of the record at `offset`.
+    /// Returns the leader epoch of the record at `offset`, which may be in the local log or in the bucket.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.log.epoch_of(offset).or_else(|| self.manifest()?.epoch_of(offset))
     }
 
-    /// As [`Log::end_offset_for_epoch`](ketcd_log::Log::end_offset_for_epoch). Without the manifest, an evicted epoch seems to end at the
-    /// local start: too late, which makes no consumer go back.
+    /// Returns the latest leader epoch up to `epoch` and the offset at which it ends, in the local log or in
+    /// the bucket. While the manifest is not loaded, an evicted epoch seems to end at the local log start
+    /// offset. That offset is too high, which is harmless: it makes no consumer go back.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         let local = self.log.end_offset_for_epoch(epoch)?;
         let remote = self.manifest().and_then(|manifest| manifest.epochs.end_offset_for(epoch, local.1));
         Some(remote.filter(|(_, end)| *end < local.1).unwrap_or(local))
     }
 
-    /// The first record before `end` whose timestamp is at least `timestamp`.
+    /// Returns the first record before `end` whose timestamp is at least `timestamp`, from the local log or
+    /// from the bucket.
     pub async fn offset_for_timestamp(
         &self,
         timestamp: Millis,
         end: Offset,
     ) -> Result<Option<FoundOffset>, PartitionError> {
-        // ORDER: what is evicted during the search of the log is found in the bucket.
+        // ORDER: the local log is searched first, so that a record which is evicted meanwhile is found in the
+        // bucket.
         let local = self.log.offset_for_timestamp(timestamp, end).await?;
         let Some((leader, local_start)) = self.remote_part()? else { return Ok(local) };
         let remote = leader.offset_for_timestamp(timestamp, local_start).await?;
         Ok(remote.filter(|found| found.offset < end).or(local))
     }
 
-    /// The first record with the largest timestamp among those before `end`.
+    /// Returns the first record that has the largest timestamp of all records before `end`, from the local
+    /// log or from the bucket.
     pub async fn max_timestamp_offset(&self, end: Offset) -> Result<Option<FoundOffset>, PartitionError> {
         let local = self.log.max_timestamp_offset(end).await?;
         let Some((leader, local_start)) = self.remote_part()? else { return Ok(local) };
@@ -118,12 +140,15 @@ impl Partition {
         Ok(remote.filter(|found| found.offset < end).or(local))
     }
 
-    /// The leader of the tier and the local start, if there may be records before that.
+    /// Returns the leader of the tier and the local log start offset, if the bucket may have records before
+    /// that offset.
     fn remote_part(&self) -> Result<Option<(Arc<TierLeader>, Offset)>, PartitionError> {
         Ok(self.tier_leader()?.zip(Some(self.log.log_start_offset()).filter(|start| *start > Offset::ZERO)))
     }
 
-    /// Begins to lead the tier, if there is one without a leader. The caller holds the lock of the role.
+    /// Makes this broker the leader of the partition's tier, and returns that leader. Returns `None` if there
+    /// is no tier, if it already has a leader, or if its metadata cannot be read. The caller holds the role
+    /// lock.
     pub(super) fn lead_tier(&self, applied: &Applied) -> Option<Arc<TierLeader>> {
         let tier = self.tier().filter(|tier| tier.leader().is_none() && !self.is_tier_unknown(applied))?;
         let term = Term {
@@ -144,7 +169,8 @@ impl Partition {
         Some(tier.lead(Leadership { log: Arc::clone(&self.log), term, expected, listener: self.downgrade() }))
     }
 
-    /// Tells the leader of the tier, if there is one, what a new record says.
+    /// Tells the leader of the tier, if there is a leader, up to which offsets the new partition record says
+    /// that records were copied and have expired.
     pub(super) fn observe_tier_offsets(&self, applied: &Applied) {
         if let Some(tier) = self.tier()
             && let Some(leader) = tier.leader()
@@ -154,25 +180,28 @@ impl Partition {
         }
     }
 
-    /// See [`ClusterImage::is_tier_unknown`].
+    /// Returns whether an unreadable value in etcd hides if, or where, the topic has records in the bucket
+    /// ([`ClusterImage::is_tier_unknown`]).
     pub(super) fn is_tier_unknown(&self, Applied { image, .. }: &Applied) -> bool {
         image.topic_by_id(self.topic_id).is_some_and(|topic| image.is_tier_unknown(topic))
     }
 
-    /// Whether the log may lack records that the bucket has.
+    /// Returns whether the log may lack records that the bucket has.
     pub(super) fn may_be_behind_bucket(&self, applied: &Applied) -> bool {
         self.lost().is_some() || tiered::may_lack_records(&applied.image, &applied.state, applied.me.id)
     }
 
-    /// A single replica leads on when its broker registers again. But another process may have had the broker's id meanwhile, and have
-    /// written to the bucket.
+    /// Returns whether a leader must compare its log with the bucket again although its role has not changed.
+    /// A single replica keeps leading when its broker registers again. But another process may have had the
+    /// broker's id meanwhile, and may have written to the bucket.
     pub(super) fn must_compare_again(&self, applied: &Applied) -> bool {
         let Some(leader) = self.tier().and_then(|tier| tier.leader()) else { return false };
         leader.broker_epoch() < applied.me.epoch && self.may_be_behind_bucket(applied)
     }
 
-    /// How long a request may still wait, if the role waits for the bucket. While one waits, so do the later ones of
-    /// its connection, which may be for other partitions (rule R5).
+    /// Returns how long a request may still wait for the role, if the role is waiting for the bucket. The
+    /// time is short because a waiting request holds up the later requests of its connection, which may be
+    /// for other partitions (rule R5).
     pub(super) fn bucket_wait_left(&self) -> Option<Duration> {
         match &*self.active.lock() {
             ActiveRole::Starting(Start { waits_for: Some(leader), .. }) if !leader.has_resigned() => {
@@ -185,7 +214,8 @@ impl Partition {
         }
     }
 
-    /// Waits for the manifest, and makes the log continue it. Otherwise the leader would use offsets again that the bucket has.
+    /// Waits for the manifest, and restarts the log at the manifest's end unless the log already continues
+    /// the records in the bucket. Otherwise the leader would reuse offsets that the bucket has (rule R6).
     pub(super) async fn catch_up_with_bucket(
         self: Arc<Self>,
         leader: Arc<TierLeader>,
@@ -210,7 +240,10 @@ impl Partition {
             comparison == Comparison::Diverges || !leader.has_copies(&manifest, records).await?;
         let snapshot = tier.producer_snapshot(at).await;
         let restart = |_| {
-            warn!(partition = %self.name, %records_end, %at, "the log lacks records: it continues after those in the bucket");
+            warn!(
+                partition = %self.name, %records_end, %at,
+                "the log lacks records: it continues after those in the bucket"
+            );
             self.correct_lost(|lost| Some(Missing { from: lost.from.max(at), ..lost }));
             if has_other_records {
                 return self.log.set_aside(at);
@@ -228,7 +261,8 @@ impl Partition {
         Ok(())
     }
 
-    /// Changes the log, if the role of `leader` is still to begin. The log queues the change under the lock of the role (rule L11).
+    /// Runs `change` with the leader epoch, if the role of `leader` has neither begun nor ended. The log
+    /// queues the change under the role lock (rule L11).
     fn before_role(
         &self,
         leader: &TierLeader,
@@ -242,7 +276,8 @@ impl Partition {
         }
     }
 
-    /// The next change of the record that the leader of a tiered partition needs, if any.
+    /// Returns the next change of the partition record that the leader of a tiered partition needs. The
+    /// change says that the leader is recovering or has recovered, or how far the manifest has come.
     pub fn next_tier_change(&self, image: &ClusterImage, me: ReplicaEntry) -> Option<PartitionChange> {
         let tier = self.tier()?;
         let assigned = self.assigned.read();
@@ -252,7 +287,8 @@ impl Partition {
         let manifest = || tiered::note_manifest(at, me, tier.generation(), leader.progress()?);
         match &*self.active.lock() {
             ActiveRole::Starting(Start { waits_for: Some(_), .. }) => recovery(true),
-            // A comparison in an earlier registration proves no recovery.
+            // A comparison with the bucket that an earlier registration made does not prove that the log is
+            // complete now.
             ActiveRole::Single if leader.broker_epoch() >= me.epoch => recovery(false).or_else(manifest),
             ActiveRole::Single | ActiveRole::Leader(_) => manifest(),
             _ => None,
@@ -266,7 +302,8 @@ impl Listener for Partition {
     }
 
     fn evicted(&self) {
-        // Followers of an idle partition would not learn the new start.
+        // Wake the followers' fetches. In an idle partition, they would otherwise not learn the new log start
+        // offset.
         self.watches.offsets_changed(true);
     }
 

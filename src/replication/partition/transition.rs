@@ -1,4 +1,5 @@
-//! Requests that have to wait for the role, for example while the log is recovered. Their waits have time limits.
+//! Requests that have to wait until a role begins, for example while the log is recovered. Each of these
+//! waits has a time limit.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -17,19 +18,19 @@ use super::{Acks, Appended, Partition, PartitionError};
 
 type TransitionResult = Result<(), Unusable>;
 
-/// The wait for the log during one change of role. All requests use the same wait: clients retry requests that time out, and a separate
-/// wait for each would leave a job in the log's queue.
+/// The wait for the log during one change of the role. All requests share this wait, because clients retry
+/// requests that time out, and a separate wait for each attempt would leave a job in the log's queue.
 #[derive(Default)]
 pub(super) struct RoleTransition(Mutex<Option<Shared<BoxFuture<'static, TransitionResult>>>>);
 
 impl RoleTransition {
-    /// Joins the present wait, or begins one with `settle`.
+    /// Joins the wait that is in progress, or calls `settle` to begin a new wait.
     pub fn join(
         &self,
         settle: impl FnOnce() -> MaybeFuture<TransitionResult>,
     ) -> MaybeFuture<TransitionResult> {
         let mut present = self.0.lock();
-        // After an error, the next request tries again.
+        // A wait that has finished is not reused, so the next request tries again after an error.
         let shared = match present.as_ref().filter(|wait| wait.peek().is_none()) {
             Some(wait) => wait.clone(),
             None => match settle() {
@@ -42,9 +43,11 @@ impl RoleTransition {
 }
 
 impl Partition {
-    /// Waits as [`Partition::ready`], at most until `until`: one log in recovery must not delay the response for other partitions.
+    /// Waits until the role has begun, but not beyond `until`: one log in recovery must not delay the
+    /// response for other partitions. The wait is shorter if the role waits for the bucket (rule R5).
     ///
-    /// Errors: [`PartitionError::RoleNotReady`] if it takes longer, [`PartitionError::Append`] if the log cannot be used.
+    /// Fails with [`PartitionError::RoleNotReady`] if the time passes, and with [`PartitionError::Append`] if
+    /// the log cannot be used.
     pub async fn ready_before(self: &Arc<Self>, until: Instant) -> Result<(), PartitionError> {
         let ready = match self.ready() {
             MaybeFuture::Ready(ready) => ready,
@@ -56,28 +59,31 @@ impl Partition {
         Ok(ready?)
     }
 
-    /// Whether an append of this producer is queued.
+    /// Returns whether an append of this producer is waiting in the partition's queue.
     pub fn has_waiting(&self, producer: ProducerId) -> bool {
         self.waiting_appends.has(producer)
     }
 
-    /// Fails the appends that wait, also those whose task cannot run. Their producers send them again.
+    /// Fails all waiting appends, including those whose task cannot run because its thread is blocked. Their
+    /// producers send them again.
     pub fn cancel_waiting_appends(&self) {
         self.waiting_appends.cancel();
     }
 
-    /// Appends `batch` as [`Partition::append_as_leader`] does, after the batches of its producer that are already queued. First the
-    /// role must have begun, and `confirm` has returned the options for the append.
+    /// Appends `batch` as leader after the batches that its producer has already queued, and waits for the
+    /// acknowledgement that `acks` requires. Before the append, this waits for the role to begin, and then
+    /// for `confirm`, which returns the options of the append.
     ///
-    /// If a batch fails before that, so do those that wait behind it: a log without state of the producer could take one of them for the
-    /// producer's first.
+    /// If a batch fails while it waits, the batches behind it fail too. Otherwise a log that has no state of
+    /// the producer could take a later batch for the producer's first.
     pub fn append_in_order<E: From<PartitionError> + Send + 'static>(
         self: &Arc<Self>,
         batch: ProducedBatch,
         acks: Acks,
         confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>> + Send + Sync + 'static,
     ) -> MaybeFuture<Result<AppendInfo, E>> {
-        // The producer's batches that are already queued may keep waiting until the disk responds.
+        // A disk that hangs refuses only this batch. The batches that the producer has already queued may
+        // keep waiting until the disk responds.
         if let Err(hangs) = self.log.check_responsive() {
             return MaybeFuture::Ready(Err(PartitionError::from(hangs).into()));
         }
@@ -85,13 +91,15 @@ impl Partition {
         let mut permit = self.waiting_appends.join(producer_of(&batch));
         let this = Arc::clone(self);
         let arrived = self.clock.elapsed();
-        // A separate task, because later appends wait for this one even if the caller does not poll the result yet.
+        // The append runs in its own task, because later appends wait for it even if the caller does not poll
+        // the result yet.
         let appended = task::run_on(&Handle::current(), async move {
             permit.acquire().await;
             let appended = tokio::select! {
                 biased;
                 () = permit.cancelled() => Err(this.role_not_ready().into()),
-                // The append may hang forever, but the new leader can take the records.
+                // The append may hang forever. The wait ends with the leadership, so that the producer can
+                // send its records to the new leader.
                 error = this.wait_until(|| this.check_leader(None).err()) => Err(error.into()),
                 appended = this.append_now(&permit, arrived, batch, acks, confirm) => appended,
             };
@@ -116,7 +124,8 @@ impl Partition {
     ) -> Result<MaybeFuture<Appended>, E> {
         let mut is_repeated = false;
         loop {
-            // After its time limit the client sends the batch again, so it must not be stored then.
+            // After its time limit the client sends the batch again, so this attempt must not be stored any
+            // more.
             let left = acks.role_timeout.checked_sub(self.clock.elapsed().saturating_sub(arrived));
             let Some(left) = left else { return Err(self.role_not_ready().into()) };
             if permit.follows_failure() {
@@ -125,7 +134,8 @@ impl Partition {
             self.ready_before(tokio::time::Instant::now() + left).await?;
             let options = confirm().await?;
             match self.append_in(None, batch.clone(), acks, options) {
-                // The previous transaction's marker was appended after the confirmation began, which may have waited for it.
+                // The marker of the previous transaction was appended after `confirm` began, perhaps because
+                // `confirm` waited for it. So the transaction is confirmed once more.
                 Some((
                     MaybeFuture::Ready(Err(PartitionError::Append(AppendError::UnverifiedTransaction))),
                     _,
@@ -133,7 +143,7 @@ impl Partition {
                     is_repeated = true;
                 }
                 Some((appended, epoch)) => return Ok(self.wait_for_acks(appended, epoch, acks)),
-                // The role has changed.
+                // The role has changed during `confirm`, and the new role has not begun yet.
                 None => {}
             }
         }

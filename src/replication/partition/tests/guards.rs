@@ -1,4 +1,6 @@
-//! The guards of a partition. Each test fails without its guard; the simulation has only a model of a partition.
+//! Tests of the checks with which a partition enforces the rules. Each test runs a second time with its check
+//! disabled by a `Mutation`, and must then fail. The simulation cannot test these checks, because it has only
+//! a model of a partition.
 
 use std::time::Duration;
 
@@ -23,7 +25,7 @@ impl Replica {
         self.partition.ready().wait_blocking().unwrap();
     }
 
-    /// Broker 2 fetches after the first record, in `epoch`.
+    /// Lets broker 2 fetch from offset 1 with the leader epoch `epoch`.
     fn is_fetched_in(&self, epoch: LeaderEpoch) -> Result<(), PartitionError> {
         let position = FetchPosition { offset: at(1), last_fetched_epoch: Some(LeaderEpoch(0)) };
         let diverging = self.partition.fetched_by_follower(self.world.me(2), position, at(0), Some(epoch))?;

@@ -1,4 +1,5 @@
-//! A role begins when no append of an earlier role is on its way into the log.
+//! Tests of a partition with a real log. Most of them check that a role begins only when no append of an
+//! earlier role is in progress, and what happens to the requests that wait meanwhile.
 
 mod guards;
 #[cfg(debug_assertions)]
@@ -18,7 +19,8 @@ use crate::OfflineReason;
 use crate::follower::{FetchPosition, divergence};
 use crate::testing::{World, guarded, id, rules, topic};
 
-/// More than a new segment has space for: a storage thread appends it.
+/// The size of a record that exceeds the space allocated for a new segment, so that a storage thread has to
+/// append it.
 const LARGE: usize = 900_000;
 
 /// Broker 1 with its replica of the partition.
@@ -29,7 +31,7 @@ pub(super) struct Replica {
 }
 
 impl Replica {
-    /// Leads the partition of these replicas; its log has one record.
+    /// Creates broker 1 as the leader of a partition with these replicas. Its log has one record.
     pub(super) fn leading(replicas: &[i32]) -> Self {
         let fixture = Fixture::in_directory(support::directory());
         let world = World::new(replicas);
@@ -42,7 +44,8 @@ impl Replica {
         replica
     }
 
-    /// As [`Replica::leading`], after the start that follows a crash. The log is not recovered before the returned sender is dropped.
+    /// Creates broker 1 as a leader that has just restarted after a crash, with one record in its log. The
+    /// log is not recovered until the returned sender is dropped.
     fn recovering(replicas: &[i32]) -> (Self, mpsc::Sender<()>) {
         let mut replica = Self::leading(replicas);
         replica.fixture.reopen_logs();
@@ -84,7 +87,8 @@ impl Replica {
         self.partition.append_as_leader(records, Acks::LEADER, AppendOptions::default())
     }
 
-    /// An append that a storage thread has begun to write, and does not finish before [`Replica::release`].
+    /// Starts an append that a storage thread begins to write, and does not finish until [`Replica::release`]
+    /// is called.
     fn append_and_hold(&self) -> MaybeFuture<Appended> {
         let faults = self.fixture.dirs().faults(0).unwrap();
         faults.set_hold_writes(true);
@@ -135,7 +139,8 @@ fn epoch_begins_after_last_append_of_earlier_epoch() {
             leader.partition.ready().wait_blocking().unwrap();
             let log = leader.partition.log();
             assert_eq!(log.latest_epoch(), Some(leader.partition.role().epoch()));
-            // Without it, a follower that has the record diverges, truncates, and fetches it again.
+            // If the new epoch began before the held record, a follower that has the record would diverge,
+            // truncate it, and fetch it again.
             let follower = FetchPosition { offset: at(2), last_fetched_epoch: Some(earlier) };
             assert_eq!(divergence(log.as_ref(), follower), None);
             leader.append(1).wait_blocking().unwrap();
@@ -143,7 +148,8 @@ fn epoch_begins_after_last_append_of_earlier_epoch() {
     });
 }
 
-/// A Produce request has one time limit, also if it writes to many partitions whose results are awaited in turn.
+/// A Produce request has one time limit, also if it writes to many partitions whose results are awaited in
+/// turn.
 #[tokio::test]
 async fn time_limit_of_acknowledgement_begins_with_append() {
     let leader = Replica::leading(&[1, 2]);
@@ -189,7 +195,7 @@ fn leadership_ends_with_its_registration_if_etcd_has_forgotten_the_leader_epoch(
     let record = leader.world.state().clone();
     leader.next_epoch(1);
     assert!(matches!(leader.partition.role(), Role::Leader { .. }));
-    // etcd is restored from a backup: same broker, same registration.
+    // etcd is restored from a backup that has the same registration of the broker.
     leader.world.write(|state| *state = (*record).clone());
     leader.apply();
     assert!(matches!(leader.partition.role(), Role::Leader { .. }));
@@ -304,7 +310,7 @@ async fn marker_does_not_wait_for_the_next_batch_of_its_producer() {
     replica.partition.append_as_leader(marker, Acks::LEADER, options).await.unwrap();
 }
 
-/// An append of producer 7 whose confirmation never comes.
+/// Starts an append of producer 7 whose confirmation never comes.
 fn append_without_confirmation(replica: &Replica) -> MaybeFuture<Appended> {
     let confirmed = || Box::pin(std::future::pending()) as BoxFuture<'static, Result<_, PartitionError>>;
     replica.partition.append_in_order(idempotent(7, 0, 0, 1).into(), Acks::LEADER, confirmed)
