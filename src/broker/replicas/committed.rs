@@ -1,4 +1,9 @@
-//! The offsets that groups have committed show how far the log of an only replica reached before it lost records.
+//! Finds out how far the log of a partition's only replica reached before it lost records (rule S9).
+//!
+//! No other replica can tell, but the offsets that groups have committed give a lower bound. For example, a
+//! volume is restored from a snapshot in which the log ends at offset 10, and a group has committed
+//! offset 30. If new records got the offsets from 10 to 30, that group would never read them. So the replica
+//! asks all group coordinators before it leads, and continues at offset 30.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,22 +26,27 @@ use crate::admin::topics::is_internal;
 use crate::context::BrokerContext;
 use crate::peers::BrokerRequest;
 
-/// How long to wait until all groups have coordinators. After a power failure, the brokers start one after the other.
+/// How long to wait until all groups have coordinators. After a power failure, the brokers start one after
+/// the other.
 const COORDINATORS_TIMEOUT: Duration = Duration::from_secs(60);
-/// A new leader has seen its election within this time.
+/// The time that another broker is given to notice that it was elected as a group coordinator.
 const ROLES_BEGIN_WITHIN: Duration = Duration::from_secs(1);
-/// No log has this many records, but a client may commit any offset. Each 2^31 skipped ones take a batch.
+/// Committed offsets above this limit are ignored. No log has this many records, but a client may commit any
+/// offset, and the log needs an empty batch for each 2^31 offsets that it skips.
 const PLAUSIBLE_OFFSET_MAX: i64 = 1 << 48;
-/// How long to wait at least for each later step.
+/// The least time that each step gets after the wait for the coordinators, even if that wait has timed out.
 const GROUPS_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// A collection that is under way. A disk loses the records of all its logs at once, and they share it.
+/// A running query of all group coordinators for their committed offsets. A disk loses the records of all its
+/// logs at once, so those logs share one query.
 pub(super) type Collection = WeakShared<BoxFuture<'static, Arc<Committed>>>;
 
-/// What the group coordinators know.
+/// What the group coordinators know about how far the partitions were consumed.
 #[derive(Default)]
 pub(super) struct Committed {
+    /// The largest offset that any group has committed, by topic name and partition index.
     largest: BTreeMap<(String, i32), i64>,
+    /// The names of all share groups. Their progress has to be requested separately for each partition.
     share_groups: Vec<Name>,
 }
 
@@ -51,8 +61,9 @@ impl Committed {
 }
 
 impl Replicas {
-    /// Notes the only replicas of this broker if its disks may have lost data, as volumes that were restored from a snapshot have. After a
-    /// mere kill, logs are not compared with committed offsets: it loses nothing, and clients may commit any offset.
+    /// Marks the logs of which this broker has the only replica as possibly short, if its disks may have lost
+    /// data, for example because a volume was restored from a snapshot. If only the process was killed, the
+    /// logs are not compared with committed offsets: a kill loses no data, and clients may commit any offset.
     pub(super) fn note_logs_that_may_be_short(&self, image: &ClusterImage) {
         let me = self.cx.replica_entry();
         let has_reported_loss = image.intact.get(&me.id).is_some_and(|since| *since >= me.epoch);
@@ -69,9 +80,10 @@ impl Replicas {
         }
     }
 
-    /// Makes an only replica that may have lost data skip to the largest committed offset before it leads (rule S9).
+    /// Makes a partition's only replica, which may have lost data, skip to the largest committed offset
+    /// before it leads (rule S9).
     pub(crate) fn compare_with_committed(self: &Arc<Self>, partition: &Arc<Partition>) {
-        // The partition owns the future.
+        // The partition owns the future, so strong references would form a cycle.
         let replicas = Arc::downgrade(self);
         let replica = Arc::downgrade(partition);
         partition.set_least_end(Box::pin(async move {
@@ -82,7 +94,9 @@ impl Replicas {
         }));
     }
 
-    /// The largest offset that a group has committed for a partition, or that a share group has reached.
+    /// Returns the largest offset that a consumer group has committed for a partition, or that a share group
+    /// has reached. Groups that cannot be queried in time are left out with a warning. Returns 0 for the
+    /// offsets topic, which the coordinators would need in order to answer.
     pub(super) async fn largest_committed(self: &Arc<Self>, replica: &Partition) -> Offset {
         let partition = replica.name();
         if partition.topic.as_str() == OFFSETS_TOPIC {
@@ -99,7 +113,11 @@ impl Replicas {
             match end {
                 Ok(Some(end)) => largest = largest.max(end),
                 _ => {
-                    warn!(%partition, "the progress of a share group is unknown: new records may get offsets that were already consumed")
+                    warn!(
+                        %partition,
+                        "the progress of a share group is unknown: new records may get offsets that were \
+                         already consumed"
+                    )
                 }
             }
         }
@@ -115,6 +133,7 @@ impl Replicas {
     }
 }
 
+/// Collects the committed offsets from the group coordinators on this broker and on all other brokers.
 async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
     let replicas = &*replicas;
     let Replicas { cx, peers, coordinators, .. } = replicas;
@@ -156,29 +175,32 @@ async fn collect(replicas: Arc<Replicas>) -> Arc<Committed> {
 
     if !is_complete {
         warn!(
-            "committed offsets of some groups are unknown: new records may get offsets that were already consumed"
+            "committed offsets of some groups are unknown: new records may get offsets that were already \
+             consumed"
         );
     }
     Arc::new(committed)
 }
 
-/// The leader of each partition of the offsets topic.
+/// Returns the group coordinators, which are the leaders of the partitions of the offsets topic. A partition
+/// without a leader gives `None`.
 fn coordinators_in(image: &ClusterImage) -> Vec<Option<BrokerId>> {
     let partitions = image.topic(OFFSETS_TOPIC).into_iter().flat_map(|topic| &topic.partitions);
     partitions.map(|state| election::leader_now(image, state)).collect()
 }
 
 async fn until_groups_are_led(cx: &BrokerContext) {
-    // The sender lives as long as the broker.
+    // The wait cannot fail, because the sender of the images lives as long as the broker.
     let _ = cx.metadata.images().wait_for(|image| !coordinators_in(image).contains(&None)).await;
 
-    // Until then, another broker responds that it has no groups.
+    // Until its role has begun, a coordinator on another broker would respond that it has no groups.
     if coordinators_in(&cx.image()).iter().any(|leader| *leader != Some(cx.id())) {
         tokio::time::sleep(ROLES_BEGIN_WITHIN).await;
     }
 }
 
-/// Asks again for as long as the broker is a coordinator: it registers before it listens.
+/// Asks `broker` for the committed offsets of its groups. A failed request is repeated for as long as that
+/// broker is a coordinator, because a starting broker registers before it listens.
 async fn read_committed(replicas: &Replicas, broker: BrokerId) -> Option<Committed> {
     loop {
         let response = replicas.peers.ask_broker(broker, &ReadCommitted).await;
@@ -189,7 +211,8 @@ async fn read_committed(replicas: &Replicas, broker: BrokerId) -> Option<Committ
     }
 }
 
-/// Asks a coordinator until it has loaded its groups.
+/// The request for a coordinator's committed offsets and share groups. It is repeated until the coordinator
+/// has loaded its groups.
 struct ReadCommitted;
 
 impl BrokerRequest for ReadCommitted {

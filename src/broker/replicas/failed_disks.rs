@@ -1,8 +1,10 @@
-//! Takes replicas whose disk or log fails offline as soon as other replicas can serve their partitions, and back online after
-//! the failure (rule B5). The broker's registration lists the directories that take no records, so that they get no new replicas, and the
-//! cordoned directories.
+//! Takes a replica offline when its disk or its log fails, as soon as other replicas can serve its partition,
+//! and brings it back online when the failure has ended (rule B5). A log that is full, hangs or cannot be
+//! written may still be readable, so it stays online if no other replica can take over.
 //!
-//! A log that is full, hangs or cannot be written may still be read: it stays online if no other replica can take over.
+//! This task also lists two kinds of log directories in the broker's registration in etcd, so that they get
+//! no new replicas: the directories that accept no records, and the directories that an operator has
+//! cordoned.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -19,7 +21,8 @@ use uuid::Uuid;
 
 use crate::context::BrokerContext;
 
-/// Interval of the checks while replicas fail: other replicas may be able to take over by then, and logs may work again.
+/// The interval of the checks while replicas are failing. By the next check, other replicas may be able to
+/// take over, or the logs may work again.
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// Takes the replicas of this broker offline and back online, until `stop`.
@@ -39,7 +42,8 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
             match cx.metadata.set_directories(directories.clone()).await {
                 Ok(_) => announced = Some(directories),
                 Err(cause) => {
-                    // The next registration would have this state, also if the directories return to the announced one.
+                    // The broker's next registration would carry the state that has just failed. So the state
+                    // must be sent again even if the directories return to what was last announced.
                     announced = None;
                     debug!(%cause, "the state of the log directories cannot be registered, retrying");
                 }
@@ -93,7 +97,8 @@ fn check_replicas(cx: &BrokerContext) -> bool {
     any_fails
 }
 
-/// Repeats the operation that failed on a log. The next check sees the result.
+/// Repeats, in the background, the operation that has failed on a log. The next check of the replicas sees
+/// the result.
 fn try_again(partition: &Arc<Partition>) {
     let is_replaceable = matches!(partition.offline_state(), Some((_, Stage::Replaceable)));
     let works = partition.log().try_again(is_replaceable);
@@ -117,7 +122,8 @@ const fn reason_for(health: LogHealth) -> OfflineReason {
     }
 }
 
-/// Whether the partition should be served by other replicas only.
+/// Returns whether a replica with this `health` should be offline, so that only other replicas serve its
+/// partition.
 fn should_go_offline(
     cx: &BrokerContext,
     image: &ClusterImage,
@@ -130,7 +136,7 @@ fn should_go_offline(
     let Some(state) = topic.partition(index) else { return false };
     match health {
         LogHealth::Works => false,
-        // Without etcd no other replica can take over, and clients could no longer read.
+        // Without etcd no other replica can take over, so going offline would only stop clients from reading.
         LogHealth::NotWritten | LogHealth::Hangs => {
             cx.is_etcd_reachable() && offline::is_served_by_another(image, state, me.id, reason_for(health))
         }

@@ -1,7 +1,14 @@
-//! Frees the disk of followers that cannot write.
+//! Frees disk space in followers that cannot write.
 //!
-//! A follower learns from its fetches which records the leader has removed by DeleteRecords, retention or tiering. A follower with a full disk is
-//! offline and does not fetch, so this task asks the leaders for it, and tells them what it has deleted.
+//! A follower normally learns from its fetches which records the leader has removed through DeleteRecords,
+//! retention or tiering. A follower with a full disk is offline and does not fetch. So this task asks the
+//! leaders for their log start offsets, deletes the earlier records, and tells the leaders what it has
+//! deleted.
+//!
+//! For example, a full follower has the offsets from 0 to 1,000, and an operator deletes the records before
+//! 900 on the leader. In the next round, the follower moves its log start to 900 too. If all its records are
+//! in one segment, that frees no space. A later round then empties the log, provided that the partition can
+//! do without this copy ([`gives_way`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -24,8 +31,9 @@ use crate::peers::AtLatestVersion;
 
 const INTERVAL: Duration = Duration::from_secs(1);
 const CONCURRENT_MAX: usize = 16;
-/// The timestamps with which ListOffsets asks for the start of the local log, and for the high watermark.
+/// The timestamp with which ListOffsets asks for the start of the local log.
 const EARLIEST_LOCAL: i64 = -4;
+/// The timestamp with which ListOffsets asks for the high watermark.
 const LATEST: i64 = -1;
 /// An offset beyond the end of every log.
 const BEYOND_END: i64 = i64::MAX;
@@ -34,13 +42,15 @@ const BEYOND_END: i64 = i64::MAX;
 struct FullFollower {
     partition: Arc<Partition>,
     state: Arc<PartitionImage>,
-    /// It is in the ISR or ELR, or its topic allows unclean elections.
+    /// Whether the replica could be elected: it is in the ISR or the ELR, or its topic allows unclean
+    /// elections.
     could_lead: bool,
-    /// It is the last of the assigned followers whose brokers run.
+    /// Whether the replica comes last in the assignment among the followers whose brokers are registered.
     is_last_follower: bool,
 }
 
-/// Runs until `stop`. After a failure, the next round tries again.
+/// Frees space in the full followers once a second, until `stop` is cancelled. After a failure, the next
+/// round tries again.
 pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
     let rounds = async {
         loop {
@@ -52,7 +62,7 @@ pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
     stop.run_until_cancelled(rounds).await;
 }
 
-/// The full followers of this broker, by their leaders.
+/// Returns this broker's followers that are offline because they cannot write, grouped by their leaders.
 fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerId, Vec<FullFollower>> {
     let me = replicas.cx.id();
     let mut by_leader: BTreeMap<BrokerId, Vec<FullFollower>> = BTreeMap::new();
@@ -83,7 +93,8 @@ fn has(entries: &[ReplicaEntry], id: BrokerId) -> bool {
     entries.iter().any(|entry| entry.id == id)
 }
 
-/// Removes from the followers of one leader what that leader has removed.
+/// Removes from the followers in `full` the records that their `leader` has removed, and reports their new
+/// log start offsets to that leader.
 async fn follow_starts(replicas: &Replicas, leader: BrokerId, full: &[FullFollower]) {
     let starts = list_offsets(replicas, leader, full, EARLIEST_LOCAL).await;
     stream::iter(starts.into_iter().enumerate())
@@ -100,7 +111,8 @@ async fn follow_starts(replicas: &Replicas, leader: BrokerId, full: &[FullFollow
 /// Takes the next step that frees space in a follower whose leader's local log begins at `start`.
 async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, start: Offset) {
     let FullFollower { partition, state, .. } = follower;
-    // ORDER: the replica may come back and append while the leader is asked for its high watermark.
+    // ORDER: the log end is read before the leader is asked for its high watermark. If the replica comes back
+    // and appends meanwhile, the changed end keeps the log from being emptied.
     let log_end = partition.log().log_end_offset();
     let log_start = partition.log().log_start_offset();
 
@@ -116,37 +128,46 @@ async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, st
         Ok(())
     };
     if let Err(error) = freed {
-        debug!(partition = %partition.name(), %error, "a full replica keeps records that its leader has removed");
+        debug!(
+            partition = %partition.name(), %error,
+            "a full replica keeps records that its leader has removed"
+        );
     }
 }
 
-/// Whether a follower that begins where its leader does gives up its remaining records too. They keep their whole segment on the disk, which
-/// may be the only one.
+/// Returns whether a follower whose log begins where its leader's does should give up its remaining records
+/// too. Those records keep their whole segment on the disk, and that may be the log's only segment.
 async fn gives_way(replicas: &Replicas, leader: BrokerId, follower: &FullFollower) -> bool {
     let FullFollower { partition, state, .. } = follower;
     let me = replicas.cx.id();
     let log = partition.log();
     let is_mostly_deleted = log.is_mostly_deleted();
-    // The local log of a tiered partition is short, but another one may take hours to copy.
+    // The local log of a tiered partition is short. Any other log may take hours to copy again, so it stays
+    // unless it is mostly deleted.
     if has(&state.isr, me) || !(is_mostly_deleted || partition.tier().is_some()) {
         return false;
     }
 
-    // With an ELR, too few replicas are in sync to take writes, or to end an open transaction.
+    // If the partition has an ELR, too few replicas are in sync to accept writes or to end an open
+    // transaction.
     let unblocks_writes = !state.elr.is_empty() && log.begins_inside_segment();
     let has_two_other_copies = state.isr.len() >= 2 && is_mostly_deleted;
-    // With min.insync.replicas=1 there is no ELR. One follower begins, so that another one keeps its copy until two replicas are in sync.
+    // With min.insync.replicas=1 there is no ELR. Only one follower empties its log first, so that any other
+    // follower keeps its copy until two replicas are in sync.
     let goes_first = state.elr.is_empty() && is_mostly_deleted && follower.is_last_follower;
     if !has(&state.elr, me) && (unblocks_writes || has_two_other_copies || goes_first) {
         return true;
     }
 
-    // No election needs records that are not committed.
+    // The log may also be emptied if it has no committed records, because no election needs uncommitted
+    // records.
     let listed = list_offsets(replicas, leader, std::slice::from_ref(follower), LATEST).await;
     matches!(listed.as_slice(), [Some(high_watermark)] if *high_watermark <= log.log_start_offset())
 }
 
-/// Asks `leader` for an offset of each partition. Returns them in the order of `full`, or none if the leader does not respond.
+/// Asks `leader` for the offset at `timestamp` in each partition of `full`. Returns the offsets in the order
+/// of `full`, with `None` for a partition with an error. Returns an empty list if the leader does not
+/// respond.
 async fn list_offsets(
     replicas: &Replicas,
     leader: BrokerId,
@@ -173,12 +194,14 @@ async fn list_offsets(
     listed.map(|listed| if listed.error_code == 0 { Offset::new(listed.offset) } else { None }).collect()
 }
 
-/// Tells `leader` the log starts for which DeleteRecords waits. The fetch is out of range, so it gets no records, and the leader does not add the
-/// replica to the ISR.
+/// Tells `leader` the log start offsets of the followers that could be elected, because DeleteRecords waits
+/// for those followers. The offsets travel in a fetch that is out of range on purpose, so the leader sends no
+/// records and does not add the replicas to the ISR.
 async fn report_starts(replicas: &Replicas, leader: BrokerId, full: &[FullFollower]) {
     let topic = |FullFollower { partition, state, .. }: &FullFollower| {
         let log = partition.log();
-        // An empty log may end before the leader's start, but has no record that could return.
+        // An empty log may end before the leader's start. It has no deleted record that an election could
+        // bring back, so it reports the highest possible start.
         let is_empty = log.log_start_offset() >= log.log_end_offset();
         let asked = FetchPartition::default()
             .with_partition(partition.name().partition)

@@ -1,5 +1,10 @@
-//! Sends ISR changes of the partitions that this broker leads to etcd in batches, and reports the outcomes to the partitions.
-//! [`Leader`] decides the changes.
+//! Checks the ISRs of the partitions that this broker leads, writes their changes to etcd in batches, and
+//! passes the outcomes back to the partitions. [`Leader`] decides the changes.
+//!
+//! A partition is checked when it requests a check, and periodically for as long as it is not idle. Requests
+//! come in two queues. *Busy* partitions, which clients use, are checked at once. *Idle* partitions are
+//! checked one batch at a time. For example, when a follower of 10,000 unused partitions fails, their changes
+//! go to etcd in batches of at most 1,024, and each batch first lets this broker's elections finish.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -22,15 +27,19 @@ use super::{Replicas, links};
 use crate::context::BrokerContext;
 use crate::context::health::LASTING;
 
-/// Bounds of the interval at which partitions are checked for followers that lag.
+/// The lower bound of the interval at which partitions are checked for lagging followers. Within its bounds,
+/// the interval is a quarter of `replica.lag.time.max.ms`.
 const CHECK_INTERVAL_MIN: Duration = Duration::from_millis(100);
+/// The upper bound of the interval at which partitions are checked for lagging followers.
 const CHECK_INTERVAL_MAX: Duration = Duration::from_secs(5);
-/// Most idle partitions in one batch.
+/// The largest number of idle partitions in one batch.
 const IDLE_BATCH: usize = 1_024;
-/// Pause after a full batch that has failed, or while a broker stops.
+/// The pause after a full batch of idle partitions, if none of its changes was written or if a broker is
+/// stopping.
 const IDLE_PAUSE: Duration = Duration::from_secs(1);
 
-/// Runs until `stop`.
+/// Checks ISRs and writes their changes until `stop` is cancelled. Then waits for the batches that are still
+/// in progress.
 pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
     let checks = Checks {
         replicas,
@@ -50,15 +59,17 @@ pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
 
 struct Checks {
     replicas: Arc<Replicas>,
-    /// Partitions that are not idle and must be checked again. The others cost nothing until they request a check.
+    /// The partitions that are not idle, and are checked again at the next interval. Other partitions cost
+    /// nothing until they request a check.
     again: PartitionSet,
-    /// Partitions whose last change was not made.
+    /// The partitions whose last change was rejected or has an unknown outcome.
     failed: Arc<PartitionSet>,
     batches: TaskTracker,
 }
 
 impl Checks {
-    /// Batches run concurrently, so that a slow one does not delay other partitions.
+    /// Checks the busy partitions when they request it, and at each interval. Their batches run concurrently,
+    /// so that a slow batch does not delay other partitions.
     async fn of_busy(&self) {
         let lag_max = self.replicas.cx.broker_config().replication.lag_max;
         let mut intervals =
@@ -68,7 +79,9 @@ impl Checks {
             tokio::select! {
                 biased;
                 _ = intervals.tick() => self.check_again(),
-                partitions = self.replicas.partition_events.busy.next(usize::MAX) => drop(self.check(partitions)),
+                partitions = self.replicas.partition_events.busy.next(usize::MAX) => {
+                    drop(self.check(partitions));
+                }
             }
             tokio::task::yield_now().await;
         }
@@ -82,7 +95,8 @@ impl Checks {
         drop(self.check(busy));
     }
 
-    /// One batch at a time, and none during elections: after the loss of a broker, partitions without a leader need etcd first.
+    /// Checks the idle partitions, one batch at a time. No batch begins while this broker runs elections:
+    /// after the loss of a broker, the partitions without a leader need etcd first.
     async fn of_idle(&self) {
         loop {
             let partitions = self.replicas.partition_events.idle.next(IDLE_BATCH).await;
@@ -93,7 +107,8 @@ impl Checks {
                 continue;
             };
 
-            // Batches that etcd cannot take fail immediately, and would fill a core.
+            // Batches that etcd cannot take fail immediately. Without a pause, their retries would keep a
+            // core busy.
             let has_failed = batch.await.is_ok_and(|written| written == 0);
             if is_full && (has_failed || self.is_a_broker_stopping()) {
                 tokio::time::sleep(IDLE_PAUSE).await;
@@ -101,12 +116,15 @@ impl Checks {
         }
     }
 
-    /// The partitions that a stopping broker hands over need etcd first.
+    /// Returns whether any broker is shutting down. The partitions that it hands over need etcd more urgently
+    /// than idle partitions do.
     fn is_a_broker_stopping(&self) -> bool {
         self.replicas.cx.image().brokers.values().any(|live| live.stopping)
     }
 
-    /// All share one timer. With one for each failure, a partition that asks for checks during an outage of etcd would retry ever more often.
+    /// Requests another check for the partitions whose changes have failed. All of them share one timer. With
+    /// a timer for each failure, a partition that keeps requesting checks during an outage of etcd would
+    /// retry more and more often.
     async fn retry_failed(&self) {
         loop {
             let mut partitions = self.failed.next(usize::MAX).await;
@@ -119,7 +137,8 @@ impl Checks {
         }
     }
 
-    /// Returns the task that sends the changes of ISRs, if there are any.
+    /// Checks `partitions`, and begins to write the changes that they need. Returns the task that writes the
+    /// changes of leaders, if there are any. Its result is the number of written changes.
     fn check(&self, partitions: Vec<Arc<Partition>>) -> Option<task::Output<usize>> {
         let Self { replicas, again, failed, batches } = self;
         let offline_changes = offline::take_changes(&replicas.cx, &partitions);
@@ -129,7 +148,7 @@ impl Checks {
         let taken = take_changes(&replicas.cx, &partitions);
         for partition in partitions.iter().filter(|partition| !partition.is_idle()) {
             again.add(partition);
-            // It may become a problem before the next check.
+            // Let the health report watch a partition whose wait may become a problem before the next check.
             let waits = !partition.waits_for(LASTING.saturating_sub(CHECK_INTERVAL_MAX)).is_empty();
             if waits || partition.with_leader(Leader::is_cut_off) == Some(true) {
                 replicas.partition_events.troubled.add(partition);
@@ -144,10 +163,11 @@ impl Checks {
     }
 }
 
-/// A change that is being sent.
+/// A change of a partition record that is being sent to etcd.
 struct SentChange {
     partition: Arc<Partition>,
-    /// The leader epoch, if the leader waits for the outcome.
+    /// The leader epoch in which the change was proposed, if the leader waits for the outcome. It is `None`
+    /// for a change that only concerns tiered storage.
     epoch: Option<LeaderEpoch>,
     change: PartitionChange,
 }
@@ -155,7 +175,8 @@ struct SentChange {
 fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentChange> {
     let image = cx.image();
     let me = cx.replica_entry();
-    // A blocked thread looks like broken links to the followers, but it is replaced after the same time (rule B5).
+    // A thread that a disk blocks makes the links to the followers look broken. The links are ignored then,
+    // because the thread is replaced after the same time (rule B5).
     let links = if cx.log_dirs.may_have_blocked_threads() { Arc::default() } else { cx.links.table() };
     let take = |partition: &Arc<Partition>| {
         if cx.links.has_early_reactions() {
@@ -171,13 +192,15 @@ fn take_changes(cx: &BrokerContext, partitions: &[Arc<Partition>]) -> Vec<SentCh
     partitions.iter().filter_map(take).collect()
 }
 
-/// Returns how many changes were written.
+/// Writes the changes to etcd, and passes the outcomes to the partitions. Adds the partitions whose changes
+/// were not written to `failed`, and returns the number of written changes.
 async fn send(cx: Arc<BrokerContext>, taken: Vec<SentChange>, failed: Arc<PartitionSet>) -> usize {
     let image = cx.image();
     let moves: Vec<_> = taken.iter().map(|sent| moves(&image, &sent.change)).collect();
     let changes = taken.iter().map(|sent| sent.change.clone()).collect();
     if taken.iter().any(is_hand_over) {
-        // What has cut this broker off from its followers may stop these changes too.
+        // The fault that has cut this broker off from its followers may keep these changes from reaching etcd
+        // too (rule L17).
         cx.metadata.resign_if_large_requests_fail();
     }
     let outcomes = cx.metadata.change_partitions(changes).await;

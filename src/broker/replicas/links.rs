@@ -1,5 +1,9 @@
-//! Connects the partitions that this broker leads to its links: a write that waits has the link to its follower probed, and a link that
-//! changes has the ISRs checked.
+//! Connects the partitions that this broker leads with the state of its *links*, the network paths to other
+//! brokers (rules L14, L15).
+//!
+//! When a write waits for a follower, the link to that follower is probed. When the state of a link changes,
+//! the ISRs are checked. So a follower behind a broken link can leave the ISR long before
+//! `replica.lag.time.max.ms` has passed.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -11,7 +15,8 @@ use super::Replicas;
 use crate::context::BrokerContext;
 use crate::context::links::PROBE_INTERVAL;
 
-/// Watches the partitions that are not idle. An append costs nothing for this, and neither does an idle cluster.
+/// Looks for waiting writes in the `busy` partitions at each probe interval. This polling adds no cost to an
+/// append, and it pauses while all partitions are idle.
 pub(super) async fn watch_writes(cx: &BrokerContext, busy: &PartitionSet) {
     loop {
         busy.until_filled().await;
@@ -29,11 +34,13 @@ fn check_waiting_writes(cx: &BrokerContext, partitions: &[Arc<Partition>]) {
             continue;
         }
 
-        // The follower may have had all records when its link broke.
+        // The check after the link broke may have kept the follower in the ISR, because it had all records
+        // then.
         if followers.iter().any(|id| cx.links.to(*id).state() == LinkState::Broken) {
             partition.request_isr_check();
         }
-        // Another follower may have got the oldest record just before its link broke too.
+        // Probe the links to the whole ISR: another follower may have got the oldest waiting record just
+        // before its own link broke.
         partition.with_leader(|leader| awaited.extend(leader.committed.isr.iter().map(|entry| entry.id)));
         slow.extend(partition.waits_for(SLOW_WRITE));
     }
@@ -41,7 +48,8 @@ fn check_waiting_writes(cx: &BrokerContext, partitions: &[Arc<Partition>]) {
     for id in awaited {
         cx.links.suspect(id);
     }
-    // The followers of a deposed leader fetch elsewhere.
+    // If another broker may have taken over, the followers fetch from that broker, and the delay says nothing
+    // about the links.
     if !cx.may_be_deposed() {
         for id in slow {
             cx.links.update(id, |link, now| link.delayed_write(PROBE_INTERVAL, now));
@@ -49,6 +57,8 @@ fn check_waiting_writes(cx: &BrokerContext, partitions: &[Arc<Partition>]) {
     }
 }
 
+/// Wakes the fetchers and requests a check of the ISR for all partitions that this broker leads, each time
+/// the state of a link changes.
 pub(super) async fn follow_changes(replicas: &Replicas) {
     let links = &replicas.cx.links;
     let mut changes = links.changes();

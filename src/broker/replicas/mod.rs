@@ -1,4 +1,16 @@
-//! The lifecycle of this broker's replicas: ISR changes, failed disks, repairs and removal.
+//! The background work on this broker's replicas: changes of the ISR, failed disks, repairs and removal.
+//!
+//! [`ketcd_replication`] makes most of the decisions. The tasks here carry them out in etcd, on the disks and
+//! with other brokers. They work with *partition records*, which hold each partition's leader, ISR and
+//! eligible leader replicas (ELR) in etcd, and they read those from the *image*, the copy of the metadata in
+//! this broker's memory.
+//!
+//! | files | subject |
+//! |---|---|
+//! | `isr.rs`, `links.rs`, `offline.rs` | write changes of partition records to etcd |
+//! | `failed_disks.rs`, `full_followers.rs` | take replicas on bad disks offline; free space on full disks |
+//! | `damage/`, `committed.rs` | repair damaged logs, and report lost records |
+//! | `removal.rs`, `set_aside.rs` | delete logs that are no longer needed |
 
 mod committed;
 pub mod damage;
@@ -26,19 +38,22 @@ use super::peers::Peers;
 use super::replica_fetcher::Fetchers;
 use super::share::ShareGroups;
 
-/// Keeps the replicas of this broker in sync, and their states in etcd current.
+/// The state that is shared by the tasks which keep this broker's replicas in sync, repair them, and keep
+/// their partition records in etcd current.
 pub struct Replicas {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
     elections: Arc<Elections>,
     coordinators: Arc<Coordinators>,
     share_groups: Arc<ShareGroups>,
-    /// Partitions whose ISR must be checked.
+    /// The partitions that have requested work, such as a check of their ISR or a repair.
     pub(super) partition_events: Arc<PartitionEvents>,
     pub(super) losses: Arc<Losses>,
     pub fetchers: Fetchers,
     log_checks: LogChecks,
     reported: Reported,
+    /// The last query of all group coordinators for their committed offsets, which other partitions join
+    /// while it runs.
     collection: Mutex<Option<Collection>>,
 }
 

@@ -1,5 +1,6 @@
-//! Removes replicas of this broker that are offline from their partition records. [`ketcd_replication::offline`] decides the
-//! changes; the task that sends ISR changes runs this module.
+//! Removes this broker's offline replicas from the ISR in their partition records in etcd, so that other
+//! replicas take over. [`ketcd_replication::offline`] decides the changes, and the task that sends ISR
+//! changes calls the functions here.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -12,12 +13,14 @@ use ketcd_replication::Partition;
 use super::Replicas;
 use crate::context::BrokerContext;
 
-/// Pause before a partition is checked again whose change was rejected or has an unknown outcome.
+/// The pause before a partition is checked again after etcd has rejected its change, or after the outcome of
+/// the change stayed unknown.
 pub(crate) const RETRY_AFTER: Duration = Duration::from_millis(100);
 /// How long to wait until this broker has applied the written changes.
 const APPLIED_TIMEOUT: Duration = Duration::from_secs(1);
 
-/// Returns the changes for those of `partitions` that are offline.
+/// Returns the changes of partition records that the offline replicas among `partitions` need, and marks
+/// those changes as sent.
 pub(super) fn take_changes(
     cx: &BrokerContext,
     partitions: &[Arc<Partition>],
@@ -26,7 +29,8 @@ pub(super) fn take_changes(
     let me = cx.replica_entry();
     let take = |partition: &Arc<Partition>| {
         let topic = image.topics.get(&partition.topic_id())?;
-        // A restored record does not tell whether this is the last copy: the election does.
+        // A partition record from a backup does not show whether this replica is the last copy. The election
+        // after the restore finds that out.
         if image.is_from_backup(topic, topic.partition(partition.name().partition)?) {
             return None;
         }
@@ -37,7 +41,8 @@ pub(super) fn take_changes(
     partitions.iter().filter(|partition| partition.offline_state().is_some()).filter_map(take).collect()
 }
 
-/// Sends the changes. Whatever the outcome, the partitions are checked again: the image shows their stage.
+/// Writes the changes to etcd. Whatever the outcome, the partitions are then checked again, because the image
+/// shows how far their removal has come.
 pub(crate) async fn send(replicas: Arc<Replicas>, taken: Vec<(Arc<Partition>, PartitionChange)>) {
     let (partitions, changes): (Vec<_>, Vec<_>) = taken.into_iter().unzip();
     let outcomes = replicas.cx.metadata.change_partitions(changes).await;
@@ -48,7 +53,7 @@ pub(crate) async fn send(replicas: Arc<Replicas>, taken: Vec<(Arc<Partition>, Pa
     let written = revisions.clone().count();
     if let Some(revision) = revisions.max() {
         info!(partitions = written, "replicas of this broker are marked offline in etcd");
-        // A late image only causes another check.
+        // The timeout is harmless: an image that comes late only causes another check.
         let _ = replicas.cx.wait_until_applied(revision, APPLIED_TIMEOUT).await;
     }
     if written < partitions.len() {

@@ -1,12 +1,21 @@
 //! Deletes the logs of replicas that this broker no longer hosts.
 //!
-//! A log is deleted only if its topic is marked as deleted, or if a partition record newer than the one the log was used under assigns the
-//! partition to other brokers. A missing record, an unreadable record or an unknown topic never causes a deletion, nor does a restore of
-//! etcd (rule E18). Before a deletion, etcd
-//! is queried once more: an image that missed a change could otherwise delete the log of a replica that was assigned here again, perhaps
-//! the only one in sync.
+//! A log is deleted in only two cases: its topic is marked as deleted, or the partition is assigned to other
+//! brokers by a partition record in etcd that is newer than the last record under which the log was used. A
+//! missing record, an unreadable record or an unknown topic never causes a deletion. After a restore of etcd,
+//! a log that is left over becomes a *stray*: it stays on the disk, and no partition uses it (rule E18).
 //!
-//! Nothing here waits. Work that waits for a disk or for etcd is returned as [`Work`], and its result comes back as [`WorkDone`].
+//! Before it deletes a replica that has moved, the broker queries etcd once more. A metadata image that has
+//! missed a change could otherwise cause the deletion of a replica that was assigned here again, and that may
+//! be the only replica in sync.
+//!
+//! For example, broker 1 uses a log under partition epoch 40, and the record with epoch 55 assigns the
+//! partition to brokers 2 and 3. Broker 1 closes the replica, and asks etcd whether the record still has
+//! epoch 55. If it has, the log is deleted. If a record with epoch 60 has given the partition back to broker
+//! 1, the log stays and is used again.
+//!
+//! The methods of [`ReplicaRemover`] never wait. They return work that waits for a disk or for etcd as
+//! [`Work`], and the caller passes its result back as [`WorkDone`].
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -28,54 +37,61 @@ use crate::context::partitions::PartitionId;
 use crate::election::after_restore::AfterRestore;
 use crate::strays::StrayLogs;
 
-/// Pause before a failed etcd request is tried again.
+/// The pause before a failed request to etcd is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Why a log is kept after a restore.
+/// The reason that is given for keeping a log as a stray after a restore of etcd.
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
 
-/// Many reports wait this long: the request that deletes their topics may still need etcd and this broker.
+/// How long the broker waits before it reports [`MANY_REPORTS`] or more topic deletions to etcd. The request
+/// that deletes those topics may still be running, and needs etcd and this broker first.
 const MANY_REPORTS_AFTER: Duration = Duration::from_millis(300);
 const MANY_REPORTS: usize = 10;
 
-/// Work that follows from an image and waits for a disk or for etcd.
+/// Work that waits for a disk or for etcd. The caller runs it, and passes the result to
+/// [`ReplicaRemover::done`].
 pub type Work = BoxFuture<'static, WorkDone>;
 
-/// Result of [`Work`].
+/// The result of a piece of [`Work`].
 pub enum WorkDone {
-    /// Whether all of the logs are deleted.
+    /// The deletion of some logs of a topic has ended. The flag says whether all of them were deleted or,
+    /// where they are to be kept, renamed.
     Deletion(TopicId, bool),
-    /// Whether etcd still holds the records that were read.
+    /// etcd was asked about these partitions of a topic. The flag says whether it has confirmed that all
+    /// their records still have these partition epochs.
     Confirmation(TopicId, Vec<(i32, PartitionEpoch)>, bool),
-    /// The report was written, or has to be tried again.
+    /// An attempt to report the progress of topic deletions to etcd has ended. After a failure, the report is
+    /// sent again.
     Report,
 }
 
 /// A replica that its partition record no longer assigns to this broker.
 struct UnassignedReplica {
-    /// `None`: the log was found on disk and never opened.
+    /// The closed partition, or `None` if the log was found on the disk and never opened.
     partition: Option<Arc<Partition>>,
-    /// Partition epoch of the record that is being checked with etcd.
+    /// The partition epoch that etcd is being asked to confirm, if such a query is in progress.
     asked: Option<PartitionEpoch>,
 }
 
-/// Replicas that this broker no longer hosts, and the deletions of their logs.
+/// Tracks the replicas that this broker no longer hosts, and deletes their logs.
 pub struct ReplicaRemover {
     cx: Arc<BrokerContext>,
     strays: Arc<StrayLogs>,
     restore: Arc<AfterRestore>,
-    /// Closed, but not to be deleted yet.
+    /// The replicas that are closed, and whose logs stay until etcd confirms that they have moved.
     replicas: BTreeMap<PartitionId, UnassignedReplica>,
-    /// Number of deletions in progress, by topic.
+    /// The number of unfinished deletions, by topic. A failed deletion stays in the count.
     deletions: BTreeMap<TopicId, usize>,
-    /// The topics among them with logs that a restore has made strays.
+    /// The topics in `deletions` whose logs are being renamed to strays after a restore of etcd.
     being_kept: BTreeSet<TopicId>,
-    /// Topics whose deletion has begun.
+    /// The topics that are marked as deleted in etcd.
     deleted: SelectedTopics,
-    /// The deleted topics for which a report to etcd may be due.
+    /// The deleted topics for which this broker may have to report progress to etcd.
     unreported: BTreeSet<TopicId>,
+    /// Whether a report to etcd is in progress. Only one report runs at a time.
     reporting: bool,
-    /// The first epoch of this process, if a log directory could not be opened at its start.
+    /// The first broker epoch of this process, if a log directory could not be opened at its start. That
+    /// directory may still have logs of topics that are older than this epoch.
     unopened_since: Option<BrokerEpoch>,
 }
 
@@ -102,13 +118,15 @@ impl ReplicaRemover {
         self.replicas.insert((partition.topic_id(), partition.name().partition), departing);
     }
 
-    /// Removes and returns a replica that is assigned to this broker again, with its log.
+    /// Cancels the removal of a replica that is assigned to this broker again. Returns its partition, unless
+    /// the log was never opened or the replica was not waiting for its removal.
     pub fn take_back(&mut self, topic: TopicId, index: i32) -> Option<Arc<Partition>> {
         self.replicas.remove(&(topic, index))?.partition
     }
 
-    /// Applies `image`, which follows `before`: deletes the local logs of topics that are marked as deleted. Their names can be reused
-    /// immediately.
+    /// Deletes the local logs of the `changed` topics that `image` marks as deleted, so that their names can
+    /// be reused immediately. `before` is the previously applied image. This also looks for unopened logs on
+    /// the disks whose partitions are not assigned here.
     pub fn delete_topics(
         &mut self,
         image: &Arc<ClusterImage>,
@@ -149,6 +167,8 @@ impl ReplicaRemover {
         work
     }
 
+    /// Closes the replicas of a deleted topic, and begins to delete their logs. While the deletion of the
+    /// topic can still be undone, the logs are kept as strays instead.
     fn delete_logs(
         &mut self,
         image: &ClusterImage,
@@ -182,7 +202,9 @@ impl ReplicaRemover {
         logs
     }
 
-    /// Adds those of these logs on the disk whose partitions other brokers have. After a restore, they are kept as strays instead.
+    /// Schedules the removal of each unopened log in `names` whose partition is assigned only to other
+    /// brokers. After a restore of etcd, or if the topic has no such partition, the log is kept as a stray
+    /// instead.
     fn add_unopened(
         &mut self,
         image: &ClusterImage,
@@ -192,7 +214,8 @@ impl ReplicaRemover {
         let is_after_restore = self.cx.metadata.is_after_restore();
         let mut kept = Vec::new();
         for name in names {
-            // The record may be older than the log, which may be the only one with the records.
+            // After a restore, the partition record may be older than the log, and the log may be the only
+            // copy of its records.
             let is_kept = match readable(image, topic.id, name.partition) {
                 Some(state) if state.replicas.contains(&self.cx.id()) => continue,
                 Some(state) => {
@@ -211,13 +234,14 @@ impl ReplicaRemover {
         (!kept.is_empty()).then(|| self.delete(topic.id, kept))
     }
 
-    /// Whether [`ReplicaRemover::keep`] is still renaming logs of the topic.
+    /// Returns whether [`ReplicaRemover::keep`] is still renaming logs of the topic.
     pub fn is_being_kept(&self, topic: TopicId) -> bool {
         self.being_kept.contains(&topic)
     }
 
-    /// Keeps the logs of the departed replicas of some topics as strays: etcd was restored, so no record shows that other brokers have their
-    /// records.
+    /// Turns the logs of the closed replicas into strays, for the topics that `is_meant` selects. The caller
+    /// does this after a restore of etcd, when no partition record proves that other brokers have the data of
+    /// these logs (rule E18).
     pub fn keep(&mut self, is_meant: impl Fn(TopicId) -> bool) -> Vec<Work> {
         let meant: Vec<_> = self.replicas.extract_if(.., |(topic, _), _| is_meant(*topic)).collect();
         let open = meant.into_iter().filter_map(|(_, replica)| replica.partition);
@@ -234,14 +258,17 @@ impl ReplicaRemover {
         taken.map(|(_, replica)| replica).collect()
     }
 
-    /// Waits until the logs are deleted.
+    /// Counts a deletion of `logs` as unfinished, and returns the work that waits for it.
     fn delete(&mut self, topic: TopicId, logs: Vec<Deleted>) -> Work {
         *self.deletions.entry(topic).or_default() += 1;
         Box::pin(async move {
             let mut all = true;
             for (partition, deleted) in logs {
                 if let Err(cause) = deleted.await {
-                    error!(%partition, %cause, "cannot delete the log of a replica that this broker no longer hosts");
+                    error!(
+                        %partition, %cause,
+                        "cannot delete the log of a replica that this broker no longer hosts"
+                    );
                     all = false;
                 }
             }
@@ -249,7 +276,8 @@ impl ReplicaRemover {
         })
     }
 
-    /// Returns the confirmations and reports that follow from `image`, whose roles are already applied.
+    /// Returns the requests to etcd that `image` makes necessary: confirmations that replicas have moved
+    /// away, and reports on the progress of topic deletions. The roles of `image` must already be applied.
     pub fn next(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
         let open = self.replicas.values().filter_map(|replica| replica.partition.as_ref());
         *self.strays.unused_logs.lock() = open.map(|partition| partition.name().clone()).collect();
@@ -278,7 +306,8 @@ impl ReplicaRemover {
         work
     }
 
-    /// The deletions whose progress etcd must be told. The others are dropped, because they may wait for another broker for days.
+    /// Returns the steps of topic deletions that this broker must write to etcd now. The other topics are
+    /// removed from `unreported`, because their deletions may wait for another broker for days.
     fn endings(&mut self, image: &ClusterImage) -> BTreeMap<TopicId, DeletionStep> {
         let mut endings = BTreeMap::new();
         self.unreported.retain(|id| {
@@ -294,11 +323,13 @@ impl ReplicaRemover {
         endings
     }
 
-    /// Applies the result of some work and returns the work that follows. `image` is the newest one whose roles are applied.
+    /// Applies the result of a piece of [`Work`], and returns the work that follows from it. `image` is the
+    /// newest image whose roles are applied.
     pub fn done(&mut self, done: WorkDone, image: &Arc<ClusterImage>) -> Vec<Work> {
         let mut work = Vec::new();
         match done {
-            // A log that remains is on a failed disk: it is deleted after a restart, and reported to etcd then.
+            // A log that could not be deleted is on a failed disk. It is deleted after a restart, and the
+            // deletion is reported to etcd then.
             WorkDone::Deletion(_, false) => {}
             WorkDone::Deletion(topic, true) => {
                 let left = self.deletions.remove(&topic).unwrap_or_default();
@@ -326,7 +357,8 @@ impl ReplicaRemover {
         work
     }
 
-    /// Deletes the logs for which etcd has confirmed the record, if the image has no newer one.
+    /// Deletes the logs whose partition records etcd has confirmed, unless the image has a newer record by
+    /// now.
     fn delete_confirmed(
         &mut self,
         topic: TopicId,
@@ -357,8 +389,9 @@ impl ReplicaRemover {
     }
 }
 
-/// The state of a partition, unless its record is unreadable: then the image shows replicas of an earlier record, or as first assigned, but
-/// the epoch of the present one.
+/// Returns the state of a partition, or `None` if its record in etcd is missing or unreadable. For an
+/// unreadable record, the image combines the current partition epoch with the replicas of an earlier record
+/// or of the first assignment, which must not cause a deletion.
 fn readable(image: &ClusterImage, topic: TopicId, index: i32) -> Option<&Arc<PartitionImage>> {
     if image.unreadable.contains(&Key::Partition(topic, index)) {
         return None;
@@ -366,18 +399,20 @@ fn readable(image: &ClusterImage, topic: TopicId, index: i32) -> Option<&Arc<Par
     image.partition(topic, index)
 }
 
-/// Whether the record is newer than `used` and assigns the partition to other brokers.
+/// Returns whether the partition record `state` is newer than the partition epoch `used`, and assigns the
+/// partition only to other brokers.
 fn takes_away(state: &PartitionImage, cx: &BrokerContext, used: PartitionEpoch) -> bool {
     state.partition_epoch > used && !state.replicas.contains(&cx.id())
 }
 
+/// The name of a log, and the result of its deletion or renaming.
 type Deleted = (TopicPartition, MaybeFuture<Result<(), Unusable>>);
 
 const fn deletion_of(topic: &TopicImage) -> RemovalReason {
     RemovalReason::TopicDeleted { revision: topic.mod_revision }
 }
 
-/// Deletes the strays of a topic whose deletion is final.
+/// Deletes the stray logs of a topic, if the deletion of that topic can no longer be undone.
 fn delete_strays(cx: &BrokerContext, image: &ClusterImage, id: TopicId) -> Vec<Deleted> {
     let Some(topic) = image.topics.get(&id).filter(|topic| topic.deleting && image.undo(id).is_none()) else {
         return Vec::new();
@@ -404,17 +439,24 @@ fn delete_replica(
     (name, step)
 }
 
-/// Checks that etcd still holds the records that assign the replicas to other brokers: partition indexes and the epochs that were read.
+/// Returns the work that asks etcd whether the partition records which move replicas away are still current.
+/// `records` has the index of each partition and the partition epoch that the image showed.
 fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, PartitionEpoch)>) -> Work {
     Box::pin(async move {
         let stand = cx.metadata.partitions_unchanged(topic.id, records.clone()).await;
         match &stand {
             Ok(true) => {}
             Ok(false) => {
-                warn!(topic = %topic.name, "etcd does not confirm that replicas were moved away: their logs stay");
+                warn!(
+                    topic = %topic.name,
+                    "etcd does not confirm that replicas were moved away: their logs stay"
+                );
             }
             Err(cause) => {
-                info!(topic = %topic.name, %cause, "replicas were moved away: their logs stay until etcd confirms it");
+                info!(
+                    topic = %topic.name, %cause,
+                    "replicas were moved away: their logs stay until etcd confirms it"
+                );
             }
         }
         let is_current = stand.unwrap_or(false);
@@ -425,7 +467,7 @@ fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, Pa
     })
 }
 
-/// Reports the progress of topic deletions to etcd.
+/// Returns the work that reports the progress of topic deletions to etcd.
 fn report(cx: Arc<BrokerContext>, endings: BTreeMap<TopicId, DeletionStep>) -> Work {
     Box::pin(async move {
         if endings.len() >= MANY_REPORTS {

@@ -1,4 +1,8 @@
-//! Deletes the strays of rule F3 when the retention of their topic has passed since they were set aside.
+//! Deletes expired strays. A *stray* is a log on the disk that no partition uses.
+//!
+//! A replica sets records aside as a stray, instead of deleting them, if they may have been acknowledged and
+//! the leader may lack them (rule F3). Such a stray expires when the `retention.ms` of its topic has passed
+//! since it was set aside. Other strays never expire.
 
 use std::sync::Arc;
 
@@ -10,7 +14,7 @@ use tokio_util::sync::CancellationToken;
 
 use crate::context::BrokerContext;
 
-/// Checks the strays at each `log.retention.check.interval.ms`, until `stop`.
+/// Deletes the expired strays at each `log.retention.check.interval.ms`, until `stop` is cancelled.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let interval = cx.log_dirs.retention_check_interval();
     while stop.run_until_cancelled(tokio::time::sleep(interval)).await.is_some() {

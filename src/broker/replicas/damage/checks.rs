@@ -1,4 +1,11 @@
-//! Replicas ask each other for their holes, and check their logs for each other.
+//! Lets replicas ask each other for their holes, which are the damaged or missing ranges of their logs, and
+//! check their logs for each other (rule S9).
+//!
+//! A follower may cut off its damaged records only if the leader can serve all that is cut. For example, a
+//! follower with a hole at offset 40 asks the leader about the offsets from 40 on. The leader begins to read
+//! them in the background, and responds that they are not checked yet. The follower keeps asking. When the
+//! leader has read them all without finding a hole, it *agrees* to the cut, unless another in-sync replica is
+//! being repaired or writes with acks=all need this follower.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -23,17 +30,20 @@ use crate::context::partitions::PartitionId;
 use crate::peers::ReadReport;
 use crate::replicas::Replicas;
 
-/// A small log is checked within this time.
+/// The pause before a follower repeats its question to the leader. The check of a small log is finished by
+/// then.
 const SHORT_CHECK: Duration = Duration::from_millis(100);
 /// The broker drops the result of a check this long after the last request for it.
 const KEPT_FOR: Duration = Duration::from_secs(30);
-/// A replica leaves the ISR within this time after the leader has agreed.
+/// The time within which a replica is expected to leave the ISR after the leader has agreed to its cut.
 const LEAVES_WITHIN: Duration = Duration::from_secs(5);
-/// Each takes a connection, and a disk may have damaged thousands of logs.
+/// The largest number of concurrent questions to other brokers. Each question takes a connection, and a bad
+/// disk may have damaged thousands of logs.
 const QUESTIONS_MAX: usize = 8;
 
+/// The checks that this broker runs on its logs for other brokers, and the limit on its own questions.
 pub(in crate::replicas) struct LogChecks {
-    /// By the broker that has asked.
+    /// The running and finished checks, by partition and by the broker that has asked.
     checks: Mutex<BTreeMap<PartitionId, BTreeMap<BrokerId, Check>>>,
     questions: Semaphore,
     /// Limits the bytes that all checks read together.
@@ -46,13 +56,16 @@ impl Default for LogChecks {
     }
 }
 
+/// One reading of a range of a log, which another broker has requested.
 struct Check {
     offsets: Range<i64>,
-    /// The partition's replicas when the check began. Another reassignment needs another check.
+    /// The partition's replicas when the check began. After a change of the assignment, the log is checked
+    /// again.
     replicas: Vec<BrokerId>,
-    /// Whether all offsets were read.
+    /// Completes when the reading ends, and says whether all offsets could be read.
     has_succeeded: Shared<BoxFuture<'static, bool>>,
     asked_at: Duration,
+    /// Whether the last response allowed the asking broker to cut its log.
     is_agreed: bool,
     /// Stops the reading when this check is dropped, because no broker asks for its result any more.
     _reading: DropGuard,
@@ -63,7 +76,8 @@ impl Check {
         self.has_succeeded.clone().now_or_never()
     }
 
-    /// Whether the `asker` is about to cut its log, or fetches the records again.
+    /// Returns whether `asker` has been allowed to cut its log, and is about to do so or is still fetching
+    /// the records again.
     fn is_in_repair(&self, image: &ClusterImage, id: PartitionId, asker: BrokerId, now: Duration) -> bool {
         let is_assigned = image.partition(id.0, id.1).is_some_and(|state| state.replicas.contains(&asker));
         let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !image.is_in_sync(id, asker);
@@ -76,13 +90,15 @@ pub(super) fn leader_of(cx: &BrokerContext, partition: &Partition) -> Option<Bro
     election::leader_now(&image, image.partition(partition.topic_id(), partition.name().partition)?)
 }
 
-/// The bytes per second that checks may read. A check precedes a copy of the same records, so both throttles of replication limit it.
+/// Returns how many bytes per second all checks together may read. A check precedes a copy of the same
+/// records, so the replication throttles for sending and for copying both limit it.
 fn check_rate(cx: &BrokerContext, image: &ClusterImage) -> f64 {
     let dynamic = cx.dynamic(image);
     cx.config.send_rate(&dynamic).min(cx.config.copy_rate(&dynamic))
 }
 
-/// What is known of an open log now.
+/// Returns the holes that are already known in an open log, and the offsets for which it has files. This
+/// reads nothing from the disk.
 pub(super) fn known_holes(log: &Log) -> ReplicaHoles {
     let holes = log.holes();
     let first = end_of_missing_files(log.log_start_offset().get(), &holes);
@@ -92,19 +108,23 @@ pub(super) fn known_holes(log: &Log) -> ReplicaHoles {
 }
 
 impl Replicas {
-    /// The value of [`HOLES`]. Begins the check, and does not wait for it.
+    /// Answers another broker's question about the holes of a log, which is the report [`HOLES`]. This begins
+    /// a check of the requested offsets and does not wait for it. Returns `None` if this broker has no such
+    /// replica, or if its log is not open.
     pub fn report_holes(&self, question: &HolesQuestion) -> Option<ReplicaHoles> {
         let partition = self.held((question.topic_id, question.partition))?;
         let log = partition.log();
 
-        // ORDER: the holes are read after the end of the check.
+        // ORDER: the holes are read again after the outcome of the check, so that they include every hole
+        // that a finished check has found.
         let is_checked = !known_holes(log).has_hole_in(&question.offsets) && self.check_for(log, question);
         let holes = known_holes(log);
-        // The check opens the log.
+        // A closed log does not know its holes. The check opens it, so a later question gets an answer.
         log.is_open().then_some(ReplicaHoles { is_checked, ..holes })
     }
 
-    /// Whether the offsets are checked. Of the replicas that are in sync, only one at a time learns that: the others must stay.
+    /// Begins or continues the check for `question`, and returns whether the asking broker may cut its log.
+    /// Only one in-sync replica at a time gets that permission, because the others must stay in the ISR.
     fn check_for(&self, log: &Arc<Log>, question: &HolesQuestion) -> bool {
         let id = (question.topic_id, question.partition);
         let image = self.cx.image();
@@ -152,7 +172,8 @@ impl Replicas {
         }
     }
 
-    /// Whether writes with acks=all would stop while `replica` copies its log, which may take hours.
+    /// Returns whether writes with acks=all would stop while `replica` copies its log again, which may take
+    /// hours.
     pub(super) fn is_needed_for_writes(
         &self,
         image: &ClusterImage,
@@ -176,7 +197,8 @@ impl Replicas {
         });
     }
 
-    /// The leader, if it is another broker and has shown that it can serve the records from the offset `from` on.
+    /// Asks the leader to check its records from the offset `from` on. Returns the leader if it is another
+    /// broker and has shown that it can serve all those records.
     pub(super) async fn leader_that_serves(&self, partition: &Partition, from: Offset) -> Option<BrokerId> {
         let leader = leader_of(&self.cx, partition).filter(|leader| *leader != self.cx.id())?;
         let offsets = from.get()..i64::MAX;
@@ -190,7 +212,8 @@ impl Replicas {
         None
     }
 
-    /// Asks the other assigned replicas, and lets them check `offsets`.
+    /// Asks the partition's other replicas for their holes, and makes them check `offsets`. A replica that
+    /// cannot answer now has `None` in the result.
     pub(super) async fn holes_of_others(
         &self,
         partition: &Partition,
@@ -225,7 +248,7 @@ impl Replicas {
         let _turn = self.log_checks.questions.acquire().await;
         match self.peers.ask_broker(broker, &ReadReport { broker, name: &name }).await.ok()? {
             Some(json) => HOLES.decode(&json).ok()?,
-            // An earlier version never tells, and counts as intact.
+            // A broker of an earlier version does not have this report. Its log counts as intact.
             None => Some(ReplicaHoles { with_files: 0..i64::MAX, holes: Vec::new(), is_checked: true }),
         }
     }

@@ -1,4 +1,8 @@
-//! A leader with holes hands over, skips the oldest segments if no replica has them, or gives records up for an operator.
+//! What a leader does about its holes, which are the damaged or missing ranges of its log (rule S9).
+//!
+//! A leader cannot fetch records again, so it hands the leadership over to a better replica if there is any.
+//! If no replica has the files of the oldest segments, the leader moves the log start offset past them. Other
+//! records that no replica has are given up only when an operator asks for that.
 
 use std::ops::Range;
 
@@ -16,10 +20,12 @@ use super::checks::known_holes;
 use crate::errors::ApiError;
 use crate::replicas::Replicas;
 
-/// The author of a removal, as `ketcd why` shows it.
+/// The author that `ketcd why` shows for the removal of the oldest segments whose files are missing.
 const WITHOUT_FILES: &str = "the leader, since no replica has the files,";
 
 impl Replicas {
+    /// Makes one attempt to hand a partition with holes over to a better replica, or else to skip its missing
+    /// oldest segments.
     pub(super) async fn lead_with_holes(&self, partition: &Partition) {
         if partition.log().retry_bad_files().await.is_err() || !self.cx.is_etcd_reachable() {
             return;
@@ -56,8 +62,9 @@ impl Replicas {
         })
     }
 
-    /// Raises the log start offset past the oldest segments, which an operator has probably deleted to free space. It does not for a topic
-    /// that is only compacted, whose old records are still needed, or for a tiered one, whose bucket may have them.
+    /// Raises the log start offset past the oldest segments, whose files no replica has. An operator has
+    /// probably deleted them to free space. This does nothing for a topic that is only compacted, because its
+    /// old records are still needed, or for a tiered topic, because the bucket may have the records.
     async fn skip_missing_files(&self, partition: &Partition, first: Offset) {
         let log = partition.log();
         let missing = Missing { from: log.log_start_offset(), to: first };
@@ -70,21 +77,30 @@ impl Replicas {
             return;
         }
 
-        // ORDER: the log no longer shows the loss when it begins later.
+        // ORDER: the loss is stored first, because the log no longer shows it once the log start offset has
+        // moved.
         self.losses.report_lost_start(partition.id(), missing);
         self.losses.store().await;
 
         match log.delete_records_before(first, WITHOUT_FILES).await {
             Ok(_) => {
-                warn!(partition = %partition.name(), from = %missing.from, to = %first, "no replica has the oldest segments: the log begins after them")
+                warn!(
+                    partition = %partition.name(), from = %missing.from, to = %first,
+                    "no replica has the oldest segments: the log begins after them"
+                )
             }
             Err(error) => {
-                debug!(partition = %partition.name(), %error, "the log cannot begin after its missing segments yet")
+                debug!(
+                    partition = %partition.name(), %error,
+                    "the log cannot begin after its missing segments yet"
+                )
             }
         }
     }
 
-    /// Gives up the holes within `offsets`. Returns whether there were any.
+    /// Gives up the damaged records within `offsets` at the request of the operator `who`, so that consumers
+    /// can read past them. Returns whether there were any such records. Fails if this broker does not lead,
+    /// or if another replica has or may have the records.
     pub async fn give_up(
         &self,
         partition: &Partition,
@@ -110,13 +126,21 @@ impl Replicas {
             patches.map_err(|error| ApiError::new(ErrorCode::KafkaStorageError, error.to_string()))?;
         for patch in &patches {
             let lost = patch.hole.lost_offsets();
-            warn!(partition = %partition.name(), from = lost.start, to = lost.end, who, may_lose_marker = patch.may_lose_marker, "damaged records are given up");
+            warn!(
+                partition = %partition.name(),
+                from = lost.start,
+                to = lost.end,
+                who,
+                may_lose_marker = patch.may_lose_marker,
+                "damaged records are given up"
+            );
         }
         self.store_reported().await;
         Ok(!patches.is_empty())
     }
 
-    /// The holes of a leader, except those of records in the bucket: empty batches would hide them.
+    /// Returns the holes of a leader that an operator may give up. Holes whose records the bucket has are
+    /// left out, because the empty batches that fill a hole would hide those records.
     pub(super) fn holes_to_give_up(&self, partition: &Partition) -> Vec<Hole> {
         let image = self.cx.image();
         let state = image.partition(partition.topic_id(), partition.name().partition);

@@ -1,5 +1,11 @@
-//! Repairs one bad replica: takes it offline, cuts its log, and lets it fetch the records again (rules S9, F9).
-//! [`ketcd_replication::repair`] decides each step.
+//! Repairs one bad replica: takes it offline, cuts its log before the damage, and lets it fetch the records
+//! again (rules S9, F9). [`ketcd_replication::repair`] decides each step, and this file carries the steps
+//! out.
+//!
+//! For example, a follower has a hole, a range of damaged records, at offset 40. The leader checks its own
+//! records from 40 on, and agrees to the cut. The follower goes offline, waits until the partition record in
+//! etcd no longer counts on it, truncates its log at 40, and comes back online. If the leader changes before
+//! the cut, the agreement is void, and the follower comes back with its log as it is.
 
 use std::sync::Arc;
 
@@ -13,6 +19,7 @@ use super::PACE;
 use super::checks::leader_of;
 use crate::replicas::Replicas;
 
+/// What is wrong with a replica, and where its repair has to begin.
 #[derive(Clone, Copy)]
 struct Fault {
     cause: Cause,
@@ -27,13 +34,15 @@ struct Agreement {
     leader: BrokerId,
 }
 
+/// The state of the task that repairs one replica which does not lead.
 pub(super) struct Repair {
     replicas: Arc<Replicas>,
     partition: Arc<Partition>,
     agreement: Option<Agreement>,
-    /// The segment before this offset was checked. A repair may wait for days, and must not read that segment each second.
+    /// The segment before this offset has already been checked for holes. A repair may wait for days, and
+    /// must not read that segment again each second.
     checked_before: Option<Offset>,
-    /// Only the first failure is logged as an error.
+    /// Whether a step has already failed. Only the first failure is logged as an error.
     has_failed: bool,
 }
 
@@ -42,7 +51,8 @@ impl Repair {
         Self { replicas, partition, agreement: None, checked_before: None, has_failed: false }
     }
 
-    /// Tries until the replica is online without a fault, leads, or is no longer assigned to this broker.
+    /// Takes steps of the repair until the replica is online without a fault, becomes the leader, or is no
+    /// longer assigned to this broker.
     pub async fn run(mut self) {
         while self.is_held() && self.partition.check_leader(None).is_err() {
             let stage = self.stage();
@@ -78,6 +88,7 @@ impl Repair {
         }
     }
 
+    /// Returns whether this broker still hosts the replica that is being repaired.
     fn is_held(&self) -> bool {
         self.replicas.held(self.partition.id()).is_some_and(|held| Arc::ptr_eq(&held, &self.partition))
     }
@@ -100,12 +111,14 @@ impl Repair {
             }
         };
 
-        // After a cut has failed, the log is opened again and no longer knows its holes.
+        // After a cut has failed, the log is opened again and no longer knows its holes. The agreement still
+        // has the fault.
         let agreed = self.agreement.map(|agreement| agreement.fault);
         found.or(agreed.filter(|fault| stage.is_some() && fault.cause.leaves_log_open()))
     }
 
-    /// The offset at which the present leader has agreed to a cut that removes `fault`. Without etcd, this broker does not know who leads.
+    /// Returns the offset at which the current leader has agreed to a cut, if that cut removes `fault`.
+    /// Returns `None` while etcd is unreachable, because this broker then does not know who leads.
     fn agreed_from(&self, fault: Fault) -> Option<Offset> {
         let cx = &self.replicas.cx;
         let agreement = self.agreement?;
@@ -118,21 +131,24 @@ impl Repair {
         if is_open && !self.confirm_start(fault.from).await {
             return None;
         }
-        // An offline state that cannot be stored in etcd would hold back the high watermark.
+        // Without etcd the replica could not leave the ISR, so going offline would hold back the high
+        // watermark.
         let Self { replicas, partition, .. } = &*self;
         if !replicas.cx.is_etcd_reachable() {
             return None;
         }
 
         let leader = replicas.leader_that_serves(partition, fault.from).await?;
-        // A leader of an earlier version does not check this in all cases.
+        // The leader also checks that writes can go on without this replica, but a leader of an earlier
+        // version does not do so in all cases.
         let stops_writes = is_open
             && replicas.is_needed_for_writes(&replicas.cx.image(), self.partition.id(), replicas.cx.id());
         (!stops_writes).then_some(Agreement { fault, leader })
     }
 
-    /// Whether the repair of an open log still begins at `from`. An unreadable file may be readable again, and the segment that the cut would
-    /// make the active one may have a hole too.
+    /// Returns whether the repair of an open log still has to begin at `from`. That offset can move for two
+    /// reasons: an unreadable file may have become readable, and the segment that becomes the active segment
+    /// after the cut may have a hole too.
     async fn confirm_start(&mut self, from: Offset) -> bool {
         let log = self.partition.log();
         if log.retry_bad_files().await.is_err() {
@@ -184,17 +200,27 @@ impl Repair {
         let name = partition.name();
         let end = partition.log().log_end_offset();
         if cause == Cause::MissedRemovals {
-            info!(partition = %name, "the log may have missed tombstones or transaction markers, and is copied from the leader again");
+            info!(
+                partition = %name,
+                "the log may have missed tombstones or transaction markers, and is copied from the leader \
+                 again"
+            );
         } else if !matches!(partition.offline_state(), Some((OfflineReason::Gone, _))) {
-            info!(partition = %name, %end, "the log is truncated before its damage; the rest is fetched from the leader");
+            info!(
+                partition = %name, %end,
+                "the log is truncated before its damage; the rest is fetched from the leader"
+            );
         }
         self.rejoin();
         Ok(())
     }
 
+    /// Brings the last copy of a partition back online without the missing end of its log, and notes that
+    /// those records are lost.
     async fn give_up_end(&mut self) -> Result<(), Unusable> {
         let Some(Unusable::EndMissing { end, known }) = self.partition.log().damage() else { return Ok(()) };
-        // The broker may stop while it waits for the group coordinators, and the next start would not know that a log directory is missing.
+        // The loss is stored before the wait for the group coordinators. The broker may stop during that
+        // wait, and its next start would not know that a log directory was missing.
         self.store_lost_end(Missing { from: end, to: known }).await;
 
         let skip_to = self.end_for_only_replica().await;
@@ -218,17 +244,20 @@ impl Repair {
         self.replicas.losses.store().await;
     }
 
-    /// An only replica skips to this offset, so that none is used twice. Replicas of a replicated partition compare leader epochs instead.
+    /// Returns the offset to which a partition's only replica skips, so that no consumed offset is used
+    /// twice. Returns `None` for a replicated partition, whose replicas compare leader epochs instead.
     async fn end_for_only_replica(&self) -> Option<Offset> {
         let (topic, index) = self.partition.id();
         let is_only_replica = self.replicas.cx.image().partition(topic, index)?.replicas.len() == 1;
         if is_only_replica { Some(self.replicas.largest_committed(&self.partition).await) } else { None }
     }
 
+    /// Brings the replica back online with its log as it is, because the repair cannot go on now.
     async fn rejoin_uncut(&mut self, fault: Fault) {
         self.rejoin();
 
-        // A log that was opened again after a failed cut has forgotten its hole, or has stayed closed because of it.
+        // If a cut has failed, the log was opened again. It has then either forgotten its hole, which a check
+        // must find again, or stayed closed because of the hole.
         let log = self.partition.log();
         if log.settled().await.is_err_and(|error| error.is_damage()) {
             return self.go_offline(Cause::HoleInClosedLog);
@@ -250,7 +279,10 @@ impl Repair {
         if std::mem::replace(&mut self.has_failed, true) {
             debug!(partition = %name, %cause, "the log still cannot be repaired");
         } else {
-            error!(partition = %name, %cause, "the log cannot be repaired; the broker tries again each second");
+            error!(
+                partition = %name, %cause,
+                "the log cannot be repaired; the broker tries again each second"
+            );
         }
     }
 }

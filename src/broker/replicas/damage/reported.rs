@@ -1,4 +1,9 @@
-//! The holes and the losses that health reports. The file `ketcd-damage` keeps them over restarts.
+//! Keeps the damage that the health report shows, and stores it in the file `ketcd-damage` so that it
+//! survives a restart.
+//!
+//! There are two kinds of damage. A *hole* is a damaged or missing range that is still in a log, and that a
+//! repair may fill. A *loss* is a range of offsets that a log has gone on without
+//! ([`ketcd_replication::Losses`]).
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -17,13 +22,13 @@ use crate::replicas::Replicas;
 
 #[derive(Default)]
 pub(in crate::replicas) struct Reported {
-    /// The holes of the last run that are not checked again yet.
+    /// The holes that the last run of the broker has stored, and that this run has not checked again yet.
     earlier_holes: Mutex<Vec<(PartitionId, Hole)>>,
-    /// What the file has.
+    /// The contents that were last read from or written to the file `ketcd-damage`.
     stored: tokio::sync::Mutex<Contents>,
 }
 
-/// The names of the fields are stored in `ketcd-damage`.
+/// The contents of the file `ketcd-damage`. The names of the fields are part of its format.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 struct Contents {
     holes: Vec<(PartitionId, Hole)>,
@@ -32,8 +37,9 @@ struct Contents {
 }
 
 impl Replicas {
-    /// Reads the holes and losses of the last run, and stores which logs may have become shorter since. To be called before a log is opened,
-    /// and before the log directories forget that they may have lost data.
+    /// Reads the holes and losses that the last run has stored, and stores which logs may have become shorter
+    /// since then. Call this before any log is opened, and before the log directories forget that they may
+    /// have lost data.
     pub async fn load_losses(&self) {
         let log_dirs = Arc::clone(&self.cx.log_dirs);
         let file = task::spawn_blocking(move || log_dirs.read_damage_report()).await.ok().flatten();
@@ -50,14 +56,16 @@ impl Replicas {
         self.store_reported().await;
     }
 
-    /// The records that this broker has led without, until an operator accepts that.
+    /// Returns the lost offsets of the partitions that this broker has led without those records. A range
+    /// stays in the list until an operator accepts the loss.
     pub fn losses(&self) -> Vec<(TopicPartition, Range<i64>)> {
         let image = self.cx.image();
         let name = |(topic, index)| Some(TopicPartition::new(image.topic_by_id(topic)?.name.clone(), index));
         self.losses.reported().into_iter().filter_map(|(id, offsets)| Some((name(id)?, offsets))).collect()
     }
 
-    /// Ends the report of the loss with exactly these offsets. Returns whether there was one.
+    /// Removes the loss with exactly these offsets from the health report, because an operator has accepted
+    /// it. Returns whether such a loss was reported.
     pub async fn accept_loss(&self, topic: &str, index: i32, offsets: &Range<i64>) -> bool {
         let Some(id) = self.cx.image().topic(topic).map(|topic| (topic.id, index)) else { return false };
         let was_reported = self.losses.accept(id, offsets);
@@ -67,13 +75,14 @@ impl Replicas {
         was_reported
     }
 
-    /// The holes of all logs here, by partition.
+    /// Returns the known holes of all logs of this broker, ordered by partition.
     pub fn holes(&self) -> Vec<(TopicPartition, Hole)> {
         let holes = self.holes_by_id();
         holes.into_iter().filter_map(|(id, hole)| Some((self.held(id)?.name().clone(), hole))).collect()
     }
 
-    /// The value of [`LOSSES`](ketcd_client::reports::LOSSES).
+    /// Returns the ranges that an operator can accept or give up on this broker: its losses, and the holes of
+    /// the partitions that it leads. This is the report [`LOSSES`](ketcd_client::reports::LOSSES).
     pub fn report_losses(&self) -> Vec<LostRange> {
         let range = |name: &TopicPartition, offsets, is_damaged| LostRange {
             topic: name.topic.clone(),
@@ -85,7 +94,8 @@ impl Replicas {
         let mut ranges: Vec<_> =
             self.losses().into_iter().map(|(name, offsets)| range(&name, offsets, false)).collect();
         for partition in self.with_holes().iter().filter(|partition| partition.check_leader(None).is_ok()) {
-            // A repair rewrites a whole segment, and covers adjacent missing ones at once.
+            // Holes that can only be given up together are reported as one range. A repair rewrites a whole
+            // segment, and covers adjacent missing segments at once.
             let are_joined = |one: &Hole, next: &Hole| {
                 one.segment == next.segment || one.offsets.end == next.offsets.start
             };
@@ -99,6 +109,7 @@ impl Replicas {
         ranges
     }
 
+    /// Returns this broker's replica of a partition, if the broker hosts the partition.
     pub(super) fn held(&self, (topic, index): PartitionId) -> Option<Arc<Partition>> {
         self.cx.partitions.topic_by_id(topic)?.partition(index).cloned()
     }
@@ -113,7 +124,8 @@ impl Replicas {
         holes
     }
 
-    /// Keeps the file current.
+    /// Keeps the file `ketcd-damage` current. The file is compared with the known damage once a second, and
+    /// at once when a loss has to be stored.
     pub(super) async fn keep_reported(&self) {
         let store = async {
             loop {
@@ -124,7 +136,9 @@ impl Replicas {
         tokio::join!(self.check_earlier_holes(), store);
     }
 
-    /// An operator may have repaired them meanwhile. A log that cannot be checked has a problem of its own.
+    /// Checks the segments in which the last run found holes, because an operator may have repaired them
+    /// since. If a log cannot be checked, its earlier holes are dropped too: that log is reported as a
+    /// problem of its own.
     async fn check_earlier_holes(&self) {
         let next = || self.reported.earlier_holes.lock().last().map(|(id, hole)| (*id, hole.segment));
         while let Some((id, segment)) = next() {
@@ -139,9 +153,10 @@ impl Replicas {
         }
     }
 
-    /// Writes the file if it is outdated. After a failure, the next call tries again.
+    /// Writes the file `ketcd-damage` if the holes or losses have changed. The write is skipped while a disk
+    /// is slow. After a skipped or failed write, the next call tries again.
     pub(super) async fn store_reported(&self) {
-        // The other partitions of a request make their changes first, so that they share the write.
+        // Let the other partitions of a request make their changes first, so that they share one write.
         tokio::task::yield_now().await;
         let mut stored = self.reported.stored.lock().await;
         let contents = Contents { holes: self.holes_by_id(), losses: self.losses.snapshot() };
