@@ -26,6 +26,7 @@ use crate::format::offset;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
 use crate::partition_log::recovery::swap;
+use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer_queue::WriterState;
 use crate::segment::Segment;
 use crate::segment::list::Notes;
@@ -126,7 +127,8 @@ impl Run<'_> {
 
     /// A damaged checkpoint that is too high would let tombstones expire, and aborted transactions be forgotten, before their records.
     fn first_dirty(&self, plan: &CleaningPlan) -> Result<i64, Stopped> {
-        let rows = self.log.read_rows().map_err(|error| self.log.log_dir().write_error("cleaning", error))?;
+        let rows = SegmentList::read(&self.log.location())
+            .map_err(|error| self.log.log_dir().write_error("cleaning", error))?;
         let noted = rows.notes.cleaned.unwrap_or(i64::MAX).max(self.log.log_start_offset().get());
         Ok(plan.first_dirty.min(noted))
     }

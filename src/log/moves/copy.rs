@@ -20,7 +20,10 @@ use crate::log_dir::LogDir;
 use crate::log_dir::gate::Permit;
 use crate::log_dir::on_disk::{write_epochs, write_topic_id};
 use crate::partition_log::Log;
+use crate::partition_log::location::Location;
+use crate::partition_log::segment_list::SegmentList;
 use crate::segment::Segment;
+use crate::segment::list::Header;
 
 /// Bytes copied at a time.
 pub const CHUNK_BYTES: usize = 1 << 20;
@@ -109,8 +112,24 @@ impl Copy {
         // The producer state at the log's end.
         self.copy_file(log, SegmentFile::Snapshot, log.log_end_offset().get())?;
         write_epochs(&self.to.volume, &self.directory, &log.epoch_entries()).map_err(failed)?;
-        log.copy_list(&self.to, &self.directory).map_err(failed)?;
+        self.copy_list(log).map_err(failed)?;
         Ok(())
+    }
+
+    /// Writes the log's `ketcd-segments` into the copy, with the header that the new log directory expects.
+    fn copy_list(&self, log: &Log) -> std::io::Result<()> {
+        // An error of the old disk must not count as a failure of the new disk. The copy can do without the rows,
+        // but not without `removed_end` (rule F9), which the open log also has in memory.
+        let mut rows = SegmentList::read(&log.location()).unwrap_or_default();
+        let removed_end = Some(log.removed_end().get()).filter(|end| *end > 0);
+        rows.notes.removed_end = rows.notes.removed_end.max(removed_end);
+
+        let copy = Location {
+            volume: Arc::clone(&self.to.volume),
+            directory: self.directory.clone(),
+            list_header: Header::new(log.topic_id(), self.to.stamp),
+        };
+        SegmentList::write_copy(&copy, &rows)
     }
 
     /// Removes the copy, unless it has replaced the log already.

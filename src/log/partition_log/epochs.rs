@@ -6,7 +6,10 @@ use ketcd_base::types::{LeaderEpoch, Offset};
 use parking_lot::Mutex;
 
 use super::Log;
+use crate::format::index::IndexSums;
 use crate::format::leader_epochs::Epochs;
+use crate::segment::end::SegmentEnd;
+use crate::segment::list::Row;
 
 #[derive(Debug)]
 pub(super) struct EpochCache {
@@ -61,6 +64,15 @@ impl Log {
     /// The leader epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.entries.lock().epoch_of(offset.get()).map(LeaderEpoch)
+    }
+
+    /// Returns the row of `ketcd-segments` that describes a segment up to `end`, with the leader epochs of those
+    /// batches. Returns `None` if the segment is empty or its last batch is unknown.
+    pub(super) fn row_of(&self, end: &SegmentEnd, indexes: IndexSums) -> Option<Row> {
+        // A scan would not see the offsets that compaction has removed after the last batch, so the row omits them.
+        let end = SegmentEnd { offset: end.last_batch?.next_offset, ..*end };
+        let epochs = self.epochs.entries.lock().within(end.base_offset..end.offset);
+        Some(Row { end, indexes, epochs, aborted: None })
     }
 
     /// All epochs and their start offsets, for checkpoints.

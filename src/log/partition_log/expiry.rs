@@ -5,6 +5,7 @@
 //! a follower shows that its copy can go on ([`clean_copy`](super::write::clean_copy)).
 
 use std::collections::BTreeMap;
+use std::io;
 use std::time::Duration;
 
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset};
@@ -12,7 +13,7 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Log;
 use crate::format::offset;
-use crate::segment::list::CleanCopy;
+use crate::segment::list::{CleanCopy, Notes};
 
 /// A follower without a fetch for this long is absent, and holds nothing back.
 const ABSENT_AFTER: Duration = Duration::from_secs(30);
@@ -82,6 +83,25 @@ impl Expiry {
 impl Log {
     pub(crate) fn lock_expiry(&self) -> MappedMutexGuard<'_, Expiry> {
         MutexGuard::map(self.expiry.lock(), |expiry| &mut **expiry.get_or_insert_default())
+    }
+
+    /// Copies the notes on compaction from `ketcd-segments` into memory, where fetches read them. The holder of
+    /// the writer calls this after each change of that list, including the change that opens the log.
+    pub(super) fn load_notes(&self, notes: Notes) {
+        if let Some(end) = notes.removed_end.filter(|end| *end > self.removed_end().get()) {
+            self.lock_expiry().removed(end);
+        }
+        if notes.clean_copy != self.clean_copy() {
+            self.lock_expiry().clean_copy = notes.clean_copy;
+        }
+    }
+
+    /// Removes `ketcd-segments` and forgets what compaction has removed, before the log begins again without
+    /// records.
+    pub(super) fn clear_list(&self) -> io::Result<()> {
+        self.list.clear(&self.location())?;
+        *self.expiry.lock() = None;
+        Ok(())
     }
 
     /// The offset after the last tombstone or marker that compaction has removed. It is known once the log has been open.

@@ -7,11 +7,11 @@ mod epochs;
 pub(super) mod expiry;
 pub(super) mod failing;
 mod index_files;
-mod kept_points;
-mod list_file;
+pub(super) mod location;
 pub(super) mod read;
 pub(super) mod recovery;
 pub(super) mod registry;
+pub(super) mod segment_list;
 pub(super) mod tiering;
 pub(super) mod write;
 pub(super) mod writer;
@@ -30,9 +30,11 @@ use parking_lot::{Mutex, RwLock, RwLockReadGuard};
 use self::epochs::EpochCache;
 use self::expiry::Expiry;
 use self::failing::FailureState;
-use self::list_file::ListState;
+use self::index_files::IndexFiles;
+use self::location::Location;
 use self::read::read_committed::UnstableOffsets;
 use self::registry::{LogRegistry, Usage};
+use self::segment_list::SegmentList;
 use self::write::sync::Syncs;
 use self::writer_queue::{Closed, WriterState, Writes};
 use super::callbacks::Callback;
@@ -45,6 +47,7 @@ use super::log_dir::offset_checkpoints::Checkpoint;
 use super::producers::ProducerEntry;
 use super::removal_reason::RemovalReason;
 use super::segment::Segment;
+use super::segment::list::Header;
 
 /// The logs of a broker.
 pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
@@ -76,8 +79,8 @@ pub struct Log {
     swapping: RwLock<()>,
     /// See [`Log::has_uncommitted_reads`].
     uncommitted_reads: AtomicU32,
-    /// `None` while the log is closed. Lock order: `swapping`, the files of a segment's indexes, this one.
-    list: Mutex<Option<Box<ListState>>>,
+    /// The file `ketcd-segments`. Lock order: `swapping`, the files of a segment's indexes, the lock of this list.
+    list: SegmentList,
     /// `None` unless the log is compacted.
     expiry: Mutex<Option<Box<Expiry>>>,
     epochs: EpochCache,
@@ -121,7 +124,7 @@ impl Log {
             swapping: RwLock::new(()),
             uncommitted_reads: AtomicU32::new(0),
             epochs: EpochCache::new(end.epochs),
-            list: Mutex::new(None),
+            list: SegmentList::default(),
             expiry: Mutex::new(None),
             undecided: UnstableOffsets::new(end.first_undecided),
             writes: Writes::new(closed),
@@ -279,6 +282,18 @@ impl Log {
         self.partition.to_string()
     }
 
+    /// Returns where the log's files are now. A move to another log directory changes that.
+    pub(super) fn location(&self) -> Location {
+        let log_dir = self.log_dir();
+        let list_header = Header::new(self.topic_id, log_dir.stamp);
+        Location { volume: Arc::clone(&log_dir.volume), directory: self.directory(), list_header }
+    }
+
+    /// Returns the index files of the log's segments, for one operation.
+    fn index_files(&self) -> IndexFiles<'_> {
+        IndexFiles::new(self.location(), self.config_ref().index_interval_bytes, &self.list)
+    }
+
     pub(super) fn config_ref(&self) -> arc_swap::Guard<Arc<TopicConfig>> {
         self.config.load()
     }
@@ -311,7 +326,7 @@ impl Log {
             leaving.indexes.give_up_files();
         }
         if new.is_none() {
-            *self.list.lock() = None;
+            self.list.close();
         }
         self.activate();
     }

@@ -52,6 +52,22 @@ impl Log {
         self.load_index(segment, SegmentFile::Index, NotLoaded(0))
     }
 
+    /// Loads the part of an index that a search has `needed`, and counts the new map against the limit of the log
+    /// directory (rule S13). The caller holds the lock `swapping`.
+    pub(super) fn load_index(
+        &self,
+        segment: &Arc<Segment>,
+        kind: SegmentFile,
+        needed: NotLoaded,
+    ) -> io::Result<()> {
+        // If the segment has left the log, the reader's next attempt finds the present segments.
+        let Some(files) = segment.indexes.lock_files() else { return Ok(()) };
+
+        self.index_files().load(&files, segment, kind, needed)?;
+        self.log_dir().count_maps_of(segment);
+        Ok(())
+    }
+
     fn open_records(&self, segment: &Segment) -> io::Result<DataFile> {
         let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
         let size_before = segment.size_bytes();

@@ -14,7 +14,7 @@ use crate::format::file_names::SegmentFile;
 use crate::format::index::{FileSum, IndexSums, OffsetEntry, TimeEntry};
 use crate::log_dir::on_disk::read_epochs;
 use crate::partition_log::Log;
-use crate::partition_log::list_file::read_header;
+use crate::partition_log::segment_list::{SegmentList, read_header};
 use crate::segment::Segment;
 use crate::segment::end::SegmentEnd;
 use crate::segment::listing::Listing;
@@ -36,14 +36,16 @@ pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result
         return Ok(None);
     }
 
-    let rows = log.read_rows()?;
+    let location = log.location();
+    let rows = SegmentList::read(&location)?;
     // The row stays if only the last batch differs: it is the evidence of that damage.
     let row = match rows.at(base, position) {
-        Some(row) if log.has_indexes_of(row)? => Some(row),
+        Some(row) if log.index_files().has_indexes_of(row)? => Some(row),
         _ => None,
     };
     let listed = row.map_or(0, |row| row.end.position);
-    log.retain_rows(|row| (row.end.base_offset, row.end.position) <= (base, listed))?;
+    let kept = log.list.retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, listed))?;
+    log.load_notes(kept.notes);
 
     let active = Segment::sealed(base, position, log.log_end_offset().get());
     let mut found = match row {
@@ -72,7 +74,8 @@ pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result
 /// Takes the end of the active segment from its index files, or from its batches if these are missing or damaged.
 fn end_without_row(log: &Log, active: &Segment, map: &Map) -> io::Result<Scan> {
     let base = active.base_offset();
-    let mut found = match log.read_index(active)?.zip(log.read_index(active)?) {
+    let index_files = log.index_files();
+    let mut found = match index_files.read(active)?.zip(index_files.read(active)?) {
         Some((offsets, times)) => end_of_indexes(base, map, &offsets, &times)?,
         None => index_of(map, base, active.size_bytes(), log.config_ref().index_interval_bytes)?,
     };

@@ -16,7 +16,7 @@ use crate::format::empty::empty_batches;
 use crate::format::file_names::SegmentFile;
 use crate::format::offset;
 use crate::partition_log::Log;
-use crate::partition_log::list_file::read_header;
+use crate::partition_log::segment_list::read_header;
 use crate::partition_log::writer_queue::{Closed, WriterState};
 use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite};

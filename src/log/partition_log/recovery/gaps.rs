@@ -9,11 +9,12 @@ use ketcd_base::warn;
 
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
+use crate::partition_log::segment_list::SegmentList;
 use crate::segment::list::Notes;
 
 /// Puts the log back into the cleaner's checkpoint if its list says that it may have gaps. Call it before any segment is judged.
 pub(super) fn restore_checkpoint(log: &Log) -> io::Result<()> {
-    if log.cleaned_offset().is_some() || !log.read_rows()?.notes.allow_gaps() {
+    if log.cleaned_offset().is_some() || !SegmentList::read(&log.location())?.notes.allow_gaps() {
         return Ok(());
     }
     warn!(partition = %log.partition(), "this log was compacted, but cleaner-offset-checkpoint does not list it: its entry is restored");
@@ -30,7 +31,7 @@ pub(super) fn restore_checkpoint(log: &Log) -> io::Result<()> {
 /// Copies the log's entry of the cleaner's checkpoint into a list that lacks it, for example because Kafka has compacted the log.
 pub(super) fn restore_note(log: &Log) -> io::Result<()> {
     let cleaned = log.cleaned_offset();
-    if cleaned.is_some() && log.read_rows()?.notes.cleaned.is_none() {
+    if cleaned.is_some() && SegmentList::read(&log.location())?.notes.cleaned.is_none() {
         log.append_notes(Notes { cleaned, ..Notes::default() });
     }
     Ok(())

@@ -24,6 +24,7 @@ use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::log_dir::on_disk::{read_topic_id, write_epochs};
 use crate::log_dir::strays::{NAME_IS_TAKEN, keep};
 use crate::partition_log::Log;
+use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer::{Writer, jitter_ms};
 use crate::partition_log::writer_queue::Closed;
 use crate::producers::Producers;
@@ -101,7 +102,7 @@ impl Opened {
     /// Whether the next opening would read no batch.
     pub fn is_at_point(&self, log: &Log) -> bool {
         let is_empty = self.segments.is_empty() && self.writer.end.position == 0;
-        is_empty || (self.has_row && log.lock_list().points.contains(self.writer.end.offset))
+        is_empty || (self.has_row && log.list.has_point(self.writer.end.offset))
     }
 
     /// Whether a clean close would add nothing to the files. Only synced records prove that the name of the active segment is synced.
@@ -165,7 +166,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.check_end(start)?;
     }
     let Some(mut listing) = listing else { return begin_without_segments(log, start) };
-    let mut rows = log.read_rows()?;
+    let mut rows = SegmentList::read(&log.location())?;
     raise_start_past_deleted(log, &listing, &rows)?;
     let start = log.log_start_offset().get();
     for name in &listing.left_behind {

@@ -16,10 +16,8 @@ use ketcd_protocol::records::marker::EndMarker;
 
 use super::sealed::judge_end;
 use crate::format::file_names::SegmentFile;
-use crate::log_dir::gate;
 use crate::partition_log::Log;
-use crate::partition_log::kept_points::KeptPoints;
-use crate::partition_log::list_file::has_last_batch_of;
+use crate::partition_log::segment_list::has_last_batch_of;
 use crate::partition_log::writer::Writer;
 use crate::producers::transactions::{self, AbortedTransaction, OngoingTransactions};
 use crate::producers::{Producers, snapshot};
@@ -122,7 +120,7 @@ pub(crate) fn load_producers(
             let (snapshots, inside): (Vec<i64>, Vec<i64>) =
                 listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
             for at in inside {
-                remove_snapshot(log, at)?;
+                log.location().remove_snapshot(at)?;
             }
             load(log, &Listing { snapshots, ..listing.clone() }, rows, segments, writer)
         }
@@ -152,8 +150,7 @@ fn load(
         replay.continue_index(log, segment, listing, from)?;
         let has_index = listing.aborted.contains(&segment.base_offset());
         if has_index || segment.with_aborted(<[_]>::is_empty) == Some(false) {
-            log.store_aborted(segment, i64::MAX)?;
-            log.update_row(segment)?;
+            log.index_files().replace_aborted(segment)?;
         }
     }
 
@@ -203,9 +200,9 @@ fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Res
 
     for at in listing.snapshots.iter().copied().rev() {
         if !offsets.contains(&at) {
-            remove_snapshot(log, at)?;
+            log.location().remove_snapshot(at)?;
         } else if loaded.is_none() {
-            loaded = snapshot::decode(&log.read_derived(SegmentFile::Snapshot, at)?)
+            loaded = snapshot::decode(&log.location().read_derived(SegmentFile::Snapshot, at)?)
                 .map(|producers| (at, producers));
             keep_or_remove(log, &mut points, at, loaded.is_some())?;
         } else if listing.bases.binary_search(&at).is_err() {
@@ -218,20 +215,16 @@ fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Res
         log_dir.volume.sync_directory(&log.directory())?;
     }
 
-    log.lock_list().points = KeptPoints::new(points, log.recovery_point().get(), log_dir.clock.elapsed());
+    log.list.set_points(points, log.recovery_point().get(), log_dir.clock.elapsed());
     Ok(loaded.unwrap_or_default())
 }
 
 fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: bool) -> io::Result<()> {
     if !is_usable {
-        return remove_snapshot(log, at);
+        return log.location().remove_snapshot(at);
     }
     points.insert(at);
     Ok(())
-}
-
-pub(crate) fn remove_snapshot(log: &Log, at: i64) -> io::Result<()> {
-    gate::remove_other_file(&log.log_dir().volume, &SegmentFile::Snapshot.path(&log.directory(), at))
 }
 
 /// Loads the aborted transactions of one of the sealed `segments` from its `.txnindex`. Rebuilds one that is missing or has changed.
@@ -267,7 +260,7 @@ pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Se
     if segment.is_sealed()
         && let Some(_files) = segment.indexes.lock_files()
     {
-        log.report_optional(log.store_aborted(segment, i64::MAX).and_then(|()| log.update_row(segment)));
+        log.report_optional(log.index_files().replace_aborted(segment));
     }
     Ok(())
 }
@@ -277,7 +270,7 @@ fn first_valid_snapshot(
     offsets: impl Iterator<Item = i64>,
 ) -> io::Result<Option<(i64, Producers)>> {
     for at in offsets {
-        if let Some(producers) = snapshot::decode(&log.read_derived(SegmentFile::Snapshot, at)?) {
+        if let Some(producers) = snapshot::decode(&log.location().read_derived(SegmentFile::Snapshot, at)?) {
             return Ok(Some((at, producers)));
         }
     }
@@ -286,7 +279,7 @@ fn first_valid_snapshot(
 
 fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<AbortedTransaction>> {
     let path = SegmentFile::TxnIndex.path(&log.directory(), segment.base_offset());
-    let bytes = log.read_derived(SegmentFile::TxnIndex, segment.base_offset())?;
+    let bytes = log.location().read_derived(SegmentFile::TxnIndex, segment.base_offset())?;
     transactions::decode_index(&bytes, segment.base_offset(), end)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
 }
@@ -294,7 +287,7 @@ fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<Aborte
 /// Removes all producer snapshots, when a log restarts empty.
 pub(crate) fn remove_snapshots(log: &Log) -> io::Result<()> {
     for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
-        remove_snapshot(log, at)?;
+        log.location().remove_snapshot(at)?;
     }
     Ok(())
 }

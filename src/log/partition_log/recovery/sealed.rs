@@ -52,8 +52,10 @@ pub(super) fn sealed_before(
 pub(super) fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> io::Result<()> {
     let base = segment.base_offset();
     let file = log.log_dir().volume.open_file(&SegmentFile::Log.path(&log.directory(), base))?;
-    let start =
-        log.row_to_resume(&file, rows.of_segment(base))?.map_or_else(|| Scan::of_empty(base), Scan::at);
+    let start = log
+        .index_files()
+        .row_to_resume(&file, rows.of_segment(base))?
+        .map_or_else(|| Scan::of_empty(base), Scan::at);
 
     let map = file.map(segment.size_bytes() as usize)?;
     log.note_holes(segment, judge(&map, start, Some(end), log.evidence(rows), |_| {})?.holes);

@@ -33,7 +33,7 @@ use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
 use crate::segment::aborted::Aborted;
 use crate::segment::end::SegmentEnd;
-use crate::segment::list::Row;
+use crate::segment::list::{Row, Rows};
 use crate::segment::scan::{Scan, ScanOptions, map_file, scan};
 
 /// The files of a cleaned segment. The rename of the last one commits the swap.
@@ -99,10 +99,14 @@ fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segmen
 /// Steps 1 and 2, up to the rename that commits the swap.
 fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std::io::Result<()> {
     let end = sources.last().map_or(cleaned.end.base_offset, |last| last.base_offset());
-    log.change_list(|rows| {
-        rows.retain(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset));
-        rows.notes.removed_end = rows.notes.removed_end.max(cleaned.removed_end);
-    })?;
+    let remove_rows =
+        |rows: &mut Rows| rows.retain(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset));
+    // ORDER: `removed_end` is on the disk before a tombstone or a marker leaves it (rule F9).
+    let rows = match cleaned.removed_end {
+        Some(removed_end) => log.list.store_removed_end(&log.location(), removed_end, remove_rows)?,
+        None => log.list.change(&log.location(), remove_rows)?,
+    };
+    log.load_notes(rows.notes);
     if let Some(removed_end) = cleaned.removed_end {
         log.lock_expiry().removed(removed_end);
     }
@@ -172,7 +176,7 @@ fn commit(
     volume.sync_directory(&directory)?;
 
     if let Some(row) = log.row_of(&cleaned.end, stored) {
-        let appended = log.append_row(&mut log.lock_list(), &Row { aborted: segment.aborted_sum(), ..row });
+        let appended = log.list.append_row(&log.location(), &Row { aborted: segment.aborted_sum(), ..row });
         log.report_optional(appended);
     }
     Ok(segment)

@@ -122,7 +122,7 @@ impl Recovery<'_> {
         let size = file.size()?;
         let map = file.map(length_of(size) as usize)?;
 
-        let row = log.row_to_resume(&file, self.rows.of_segment(base))?;
+        let row = log.index_files().row_to_resume(&file, self.rows.of_segment(base))?;
         if let Some(row) = row {
             self.epochs.continue_with(&row.epochs);
         }
@@ -151,7 +151,7 @@ impl Recovery<'_> {
         let segment = Arc::new(Segment::sealed_after(scanned.found, next));
         if !is_listed
             && let Some(files) = segment.indexes.lock_files()
-            && log.store_indexes(&files, &segment)?
+            && log.index_files().store(&files, &segment)?
         {
             self.unlisted.push((Arc::clone(&segment), end));
         }
@@ -177,15 +177,20 @@ impl Recovery<'_> {
             true
         });
 
+        let location = log.location();
         // ORDER: a row that did not count is gone before other records get its position.
-        log.retain_rows(|row| match self.resumed_at.range(..=row.end.base_offset).next_back() {
-            Some((base, position)) => *base == row.end.base_offset && row.end.position <= *position,
-            None => true,
+        let kept = log.list.retain(&location, |row| {
+            match self.resumed_at.range(..=row.end.base_offset).next_back() {
+                Some((base, position)) => *base == row.end.base_offset && row.end.position <= *position,
+                None => true,
+            }
         })?;
+        log.load_notes(kept.notes);
+
         for (segment, end) in &self.unlisted {
             if let Some(row) = segment.indexes.sums().and_then(|sums| log.row_of(end, sums)) {
                 let aborted = self.rows.at(end.base_offset, end.position).and_then(|old| old.aborted);
-                log.append_row(&mut log.lock_list(), &Row { aborted, ..row })?;
+                log.list.append_row(&location, &Row { aborted, ..row })?;
             }
         }
         Ok(Opened { writer, segments: self.segments, has_row })

@@ -16,6 +16,7 @@ use crate::background::io_threads::Work;
 use crate::error::{ReadError, Unusable};
 use crate::format::offset;
 use crate::partition_log::Log;
+use crate::partition_log::segment_list::SegmentList;
 use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
 use crate::segment::holes::Hole;
@@ -82,7 +83,7 @@ impl Log {
             return Ok(());
         }
 
-        let rows = self.read_rows().map_err(failed)?;
+        let rows = SegmentList::read(&self.location()).map_err(failed)?;
         let verdict = judge(&map, Scan::of_empty(base), Some(end_offset), self.evidence(&rows), |_| {})
             .map_err(failed)?;
         if segment.size_bytes() < end_position || !self.has_segment(segment) {
@@ -93,7 +94,10 @@ impl Log {
         // A wrong entry in the index file can hide a batch.
         if segment.is_sealed() && segment.size_bytes() == end_position {
             if verdict.holes.is_empty() {
-                self.report_optional(self.correct_index(segment, verdict.intact.index));
+                let no_swap = self.hold_file_names();
+                let corrected = self.index_files().correct_offsets(segment, verdict.intact.index);
+                drop(no_swap);
+                self.report_optional(corrected);
             }
             segment.note_index_checked();
         } else {

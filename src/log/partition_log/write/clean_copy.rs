@@ -8,6 +8,7 @@
 //! transaction, whose marker may be gone too, it first cuts its log back to an offset at which none is open. If the new leader had removed a
 //! tombstone at offset 950, the copy would begin again.
 
+use std::io;
 use std::sync::Arc;
 
 use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset};
@@ -16,7 +17,7 @@ use crate::background::io_threads::Work;
 use crate::error::Unusable;
 use crate::format::offset;
 use crate::partition_log::Log;
-use crate::segment::list::{CleanCopy, Notes};
+use crate::segment::list::{CleanCopy, Rows};
 
 /// What a leader says about the compaction of its log. An offset is 0 if the follower has reached it, or if the leader's version does not send it.
 #[derive(Debug, Clone, Copy)]
@@ -55,10 +56,11 @@ impl Log {
                 end = end.min(earlier.map_or(0, |copy| copy.end));
             }
 
-            log.change_notes(|notes| {
-                notes.removed_end = notes.removed_end.max(Some(leader.removed_end.get()));
-                notes.clean_copy = Some(CleanCopy { end, leader_epoch: leader.epoch.get() });
-            })
+            let clean_copy = Some(CleanCopy { end, leader_epoch: leader.epoch.get() });
+            let stored = log.list.store_removed_end(&log.location(), leader.removed_end.get(), |rows| {
+                rows.notes.clean_copy = clean_copy;
+            });
+            log.load_changed_notes(stored)
         })
     }
 
@@ -92,7 +94,7 @@ impl Log {
 
     /// Durably removes the note. The caller holds the writer of the open log.
     pub(super) fn forget_clean_copy(&self) -> Result<(), Unusable> {
-        self.change_notes(|notes| notes.clean_copy = None)
+        self.load_changed_notes(self.list.change(&self.location(), |rows| rows.notes.clean_copy = None))
     }
 
     /// It is known once the log has been open.
@@ -104,8 +106,10 @@ impl Log {
         self.clean_copy().filter(|copy| copy.leader_epoch == epoch.get())
     }
 
-    fn change_notes(&self, change: impl FnOnce(&mut Notes)) -> Result<(), Unusable> {
-        let changed = self.change_list(|rows| change(&mut rows.notes));
-        changed.map(drop).map_err(|error| self.log_dir().write_error("write of the segment list", error))
+    /// Loads the notes of a `changed` list into memory, or reports the failed write to the log directory.
+    fn load_changed_notes(&self, changed: io::Result<Rows>) -> Result<(), Unusable> {
+        let rows = changed.map_err(|error| self.log_dir().write_error("write of the segment list", error))?;
+        self.load_notes(rows.notes);
+        Ok(())
     }
 }

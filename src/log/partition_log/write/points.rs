@@ -11,17 +11,14 @@ use ketcd_base::warn;
 use crate::background::io_threads::Work;
 use crate::error::Unusable;
 use crate::format::file_names::SegmentFile;
-use crate::log_dir::gate;
 use crate::partition_log::Log;
 use crate::partition_log::failing::Attempt;
-use crate::partition_log::recovery::open::first_offset;
-use crate::partition_log::recovery::replay::remove_snapshot;
 use crate::partition_log::writer::Writer;
 use crate::partition_log::writer_queue::WriterState;
-use crate::producers::{snapshot, transactions};
+use crate::producers::snapshot;
 use crate::segment::Segment;
 use crate::segment::index::FilesGuard;
-use crate::segment::list::Row;
+use crate::segment::list::{Notes, Row};
 
 /// Between two points, a log gets at least this many times the bytes of its snapshot.
 const RECORDS_PER_SNAPSHOT: usize = 16;
@@ -119,9 +116,15 @@ impl Log {
     pub(crate) fn report_optional(&self, written: io::Result<()>) {
         let Err(error) = written else { return };
         let error = self.log_dir().write_error("index of a log", error);
-        if !std::mem::replace(&mut self.lock_list().has_warned, true) {
+        if self.list.is_first_failure() {
             warn!(partition = %self.partition(), %error, "indexes cannot be written: a recovery of this log takes longer");
         }
+    }
+
+    /// Appends notes to `ketcd-segments` without a sync. They only help to recognize damage, so the log goes on
+    /// if the write fails.
+    pub(crate) fn append_notes(&self, notes: Notes) {
+        self.report_optional(self.list.append_notes(&self.location(), notes));
     }
 
     fn store_if_active(&self, segment: &Segment, point: Option<Point>) -> io::Result<()> {
@@ -132,71 +135,37 @@ impl Log {
 
         match point {
             Some(point) => self.store_point(&files, segment, &point),
-            None => self.store_indexes(&files, segment).map(drop),
+            None => self.index_files().store(&files, segment).map(drop),
         }
     }
 
+    /// Writes the parts of a point in their order: the indexes, the producer snapshot, the row.
     fn store_point(&self, files: &FilesGuard<'_>, segment: &Segment, point: &Point) -> io::Result<()> {
-        let log_dir = self.log_dir();
-        let has_indexes = self.store_indexes(files, segment)?;
+        let index_files = self.index_files();
+        let has_indexes = index_files.store(files, segment)?;
 
         // ORDER: a snapshot proves that the aborted transactions before it are on the disk, also to earlier versions.
-        self.store_aborted(segment, point.offset)?;
-        let path = SegmentFile::Snapshot.path(&self.directory(), point.offset);
-        log_dir.volume.write_unless_full(&path, &point.snapshot)?;
+        index_files.store_aborted(segment, point.offset)?;
+        let location = self.location();
+        location
+            .volume
+            .write_unless_full(&location.path(SegmentFile::Snapshot, point.offset), &point.snapshot)?;
 
-        let mut list = self.lock_list();
-        list.points.add(point.offset, log_dir.clock.elapsed());
-        let appended = match &point.row {
-            Some(row) if has_indexes => self.append_row(&mut list, row),
-            _ => Ok(()),
-        };
-        let shortened = self.shorten_list(&mut list);
-        drop(list);
+        let row = point.row.as_ref().filter(|_| has_indexes);
+        let added = self.list.add_point(&location, point.offset, row, self.log_dir().clock.elapsed());
 
-        // Snapshots must not pile up while the list cannot be written.
-        self.report_optional(shortened.and(self.remove_outdated_snapshots()));
-        appended
-    }
-
-    /// Makes the `.txnindex` of a segment have the transactions that were aborted before `end`, durably. Without any there is no file.
-    pub(crate) fn store_aborted(&self, segment: &Segment, end: i64) -> io::Result<()> {
-        let bytes = segment.with_aborted(|all| {
-            let count = all.partition_point(|aborted| aborted.last_offset < end);
-            transactions::encode_index(all.get(..count).unwrap_or_default())
-        });
-        let Some(bytes) = bytes else { return Ok(()) };
-
-        let volume = &self.log_dir().volume;
-        let path = SegmentFile::TxnIndex.path(&self.directory(), segment.base_offset());
-        if self.read_derived(SegmentFile::TxnIndex, segment.base_offset())? == bytes {
-            return Ok(());
+        // Old snapshots are removed even after an error: they must not pile up while the list cannot be written.
+        if let Some(segments) = self.segments() {
+            let shortened = self.list.shorten(&location, &segments);
+            let removed = self.list.remove_old_points(&location, &segments, self.high_watermark().get());
+            self.report_optional(shortened.and(removed));
         }
-        if bytes.is_empty() {
-            gate::remove_other_file(volume, &path)?;
-            return volume.sync_directory(&self.directory());
-        }
-        volume.write_atomically(&path, &bytes)
-    }
-
-    /// Removes the snapshots of points that are no longer needed. One at the start of a segment stays as long as that segment.
-    pub(super) fn remove_outdated_snapshots(&self) -> io::Result<()> {
-        let Some(segments) = self.segments() else { return Ok(()) };
-        let first = first_offset(&segments).get();
-        let outdated = self.lock_list().points.take_outdated(first, self.high_watermark().get());
-
-        for at in outdated {
-            if segments.binary_search_by_key(&at, |segment| segment.base_offset()).is_err() {
-                remove_snapshot(self, at)?;
-            }
-        }
-        Ok(())
+        added
     }
 
     /// Whether the caller should sync the log now, so that a recent point counts after a power failure.
     pub(crate) fn take_due_point_sync(&self) -> bool {
-        let now = self.log_dir().clock.elapsed();
-        let due = self.list.try_lock().and_then(|mut list| list.as_mut()?.points.take_due_sync(now));
+        let due = self.list.take_due_sync(self.log_dir().clock.elapsed());
         due.is_some_and(|offset| offset > self.recovery_point().get())
     }
 }

@@ -230,7 +230,11 @@ impl Log {
                 warn!(partition = %self.partition(), %error, "an index of a deleted segment cannot be removed");
             }
         }
-        self.report_optional(self.remove_outdated_snapshots());
+        self.report_optional(self.list.remove_old_points(
+            &self.location(),
+            kept,
+            self.high_watermark().get(),
+        ));
         rolled.map(|()| deleted.len())
     }
 
@@ -344,7 +348,11 @@ impl Log {
             return -1;
         }
 
-        let timestamp = self.read_last_timestamp(segment).or_else(|| {
+        let no_swap = self.hold_file_names();
+        let stored = self.index_files().read_last_timestamp(segment);
+        drop(no_swap);
+
+        let timestamp = stored.or_else(|| {
             // This rebuilds the index.
             let last = self.last_time_entry(segment, |_| true).ok()?;
             Some(last.map_or(-1, |entry| entry.timestamp))

@@ -171,7 +171,9 @@ impl Log {
         let log_dir = self.log_dir();
         file.sync().map_err(|error| log_dir.fail("sync", &error))?;
         if segment.is_sealed() {
-            self.sync_time_index(segment).map_err(|error| log_dir.fail_unless_temporary("sync", error))?;
+            self.index_files()
+                .sync_time_index(segment)
+                .map_err(|error| log_dir.fail_unless_temporary("sync", error))?;
         }
         Ok(())
     }

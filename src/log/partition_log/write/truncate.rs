@@ -20,6 +20,7 @@ use crate::partition_log::recovery::open::{
     create_segment, first_offset, forget_epochs, remove_segment, writer_after,
 };
 use crate::partition_log::recovery::replay::{load_producers, remove_snapshots};
+use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer::Writer;
 use crate::partition_log::writer_queue::WriterState;
 use crate::producers::transactions::OngoingTransactions;
@@ -291,12 +292,16 @@ impl Log {
     fn cut_list(&self, cut: &TruncationPoint) -> io::Result<(Rows, Scan)> {
         let base = cut.target.base_offset();
         let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), base))?;
-        let rows = self.read_rows()?;
+        let location = self.location();
+        let rows = SegmentList::read(&location)?;
         let before = rows.of_segment(base).filter(|row| row.end.position <= cut.position);
-        let start = self.row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
+        let start =
+            self.index_files().row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
 
-        let kept =
-            self.retain_rows(|row| (row.end.base_offset, row.end.position) <= (base, start.end.position))?;
+        let kept = self
+            .list
+            .retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, start.end.position))?;
+        self.load_notes(kept.notes);
         Ok((kept, start))
     }
 

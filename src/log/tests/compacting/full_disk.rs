@@ -207,3 +207,74 @@ fn no_needed_record_is_lost_in_a_crash_at_any_step() {
         }
     }
 }
+
+/// Makes each rewrite of `ketcd-segments` fail for lack of space. As on a real full disk, and unlike with an
+/// injected fault, files can still be removed.
+#[cfg(target_os = "linux")]
+fn leave_no_room_for_a_new_list(fixture: &Fixture) {
+    let temporary = fixture.file("ketcd-segments.tmp");
+    std::os::unix::fs::symlink("/dev/full", temporary).unwrap();
+}
+
+/// Writes a record at offset 0 and its tombstone at offset 1, which the next cleaning removes.
+#[cfg(target_os = "linux")]
+fn log_with_expired_tombstone(fixture: &Fixture) -> Arc<Log> {
+    let log = fixture.log(compacted());
+    put(&log, &[("gone", Some("1"))]);
+    put(&log, &[("gone", None)]);
+    roll(&log);
+    clean(fixture);
+
+    fixture.clock.advance(Duration::from_secs(16));
+    put(&log, &[("k", Some("1"))]);
+    roll(&log);
+    log
+}
+
+#[cfg(target_os = "linux")]
+fn removed_end_after_a_crash(fixture: &mut Fixture) -> i64 {
+    fixture.reopen_logs();
+    let log = fixture.log(compacted());
+    log.ready().wait_blocking().unwrap();
+    log.removed_end().get()
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn removal_of_a_tombstone_is_remembered_although_a_new_list_does_not_fit() {
+    let mut fixture = Fixture::new();
+    let log = log_with_expired_tombstone(&fixture);
+    leave_no_room_for_a_new_list(&fixture);
+
+    clean(&fixture);
+    assert_eq!(offsets(&log), [2]);
+    assert_eq!(removed_end_after_a_crash(&mut fixture), 2);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn tombstone_stays_if_its_removal_cannot_be_stored() {
+    let fixture = Fixture::new();
+    let log = log_with_expired_tombstone(&fixture);
+    fixture.storage.settle();
+    std::fs::remove_file(fixture.file("ketcd-segments")).unwrap();
+    leave_no_room_for_a_new_list(&fixture);
+
+    assert!(fixture.dirs().clean_dirtiest().unwrap_err().contains("full"));
+    assert_eq!(offsets(&log), [1, 2]);
+}
+
+#[test]
+#[cfg(target_os = "linux")]
+fn later_cleaning_on_a_full_disk_frees_space_and_keeps_the_removed_end() {
+    let mut fixture = Fixture::new();
+    let log = log_with_expired_tombstone(&fixture);
+    clean(&fixture);
+    put(&log, &[("k", Some("2"))]);
+    roll(&log);
+    leave_no_room_for_a_new_list(&fixture);
+
+    clean(&fixture);
+    assert_eq!(offsets(&log), [3]);
+    assert_eq!(removed_end_after_a_crash(&mut fixture), 2);
+}

@@ -11,6 +11,7 @@ use super::{Patch, apply, patches};
 use crate::background::io_threads::Work;
 use crate::error::Unusable;
 use crate::partition_log::Log;
+use crate::partition_log::segment_list::SegmentList;
 use crate::removal_reason::RemovalReason;
 use crate::segment::holes::Hole;
 use crate::segment::judge::{Evidence, LastWrite};
@@ -53,7 +54,7 @@ impl Log {
     fn patches_for(&self, holes: &[Hole]) -> io::Result<Vec<Patch>> {
         let log_dir = self.log_dir();
         let directory = self.directory();
-        let rows = self.read_rows()?;
+        let rows = SegmentList::read(&self.location())?;
         let bases = Listing::read(&log_dir.volume, &directory)?.unwrap_or_default().bases;
 
         // Zeros follow the batches of the active segment.
