@@ -53,6 +53,18 @@ use super::segment::list::Header;
 pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
 
 /// One partition's log. Cheap while idle; shared by all readers and writers of the partition.
+///
+/// # Invariants
+///
+/// While the log is open and no job of its writer queue runs, its offsets are in this order:
+///
+/// ```text
+/// log start <= last stable offset <= high watermark <= log end
+///                                    recovery point <= log end
+/// ```
+///
+/// Each field says when its part does not hold. Debug builds check the invariants after each job. Another
+/// thread reads the offsets one by one, so it may see values from before and after a change.
 #[derive(Debug)]
 pub struct Log {
     /// See [`Log::log_dir`].
@@ -60,9 +72,26 @@ pub struct Log {
     partition: TopicPartition,
     topic_id: TopicId,
     config: ArcSwap<TopicConfig>,
+    /// Invariant: `0 <= log_start <= high_watermark`. Only the holder of the writer changes it.
+    ///
+    /// It does not hold while a job raises the start, which it does before it raises the high watermark, or
+    /// while a job restarts the log at another offset. It may not hold before recovery, because the two
+    /// offsets then come from checkpoints of different ages.
     log_start: AtomicI64,
+    /// The offset of the next record. Only the holder of the writer changes it. Before recovery it is an
+    /// estimate: the recovery point or the log start, whichever is higher.
     log_end: AtomicI64,
+    /// Invariant: `high_watermark <= log_end`. Any thread may raise it, up to the end that this thread has
+    /// read. Only the holder of the writer lowers it, and does so before it lowers `log_end`.
+    ///
+    /// It does not hold while a job restarts the log beyond its end. It may not hold before recovery or in a
+    /// damaged log, where a stored high watermark beyond the end is the evidence that records are missing.
     high_watermark: AtomicI64,
+    /// Invariant: `recovery_point <= log_end`. A sync raises it, and a truncation lowers it first. The lock
+    /// `syncs.running` keeps the two apart.
+    ///
+    /// It has no order with the other offsets: records can be committed or deleted before they are synced. In
+    /// a damaged log it may lie beyond the last intact record.
     recovery_point: AtomicI64,
     size_bytes: AtomicU64,
     /// Largest timestamp of the first segment, as of the last retention check or close; [`Millis::MIN`] before the first.
@@ -74,6 +103,11 @@ pub struct Log {
     lacks_end: AtomicBool,
     /// See [`Log::lacks_directory`].
     lacks_directory: AtomicBool,
+    /// The segments of an open log; `None` while the log is closed.
+    ///
+    /// Invariant: their base offsets rise strictly, and the last segment is the one to which the writer
+    /// appends. During a roll or a truncation the last segment may be another one, and while a job restarts
+    /// the log the list is briefly empty.
     segments: ArcSwapOption<Vec<Arc<Segment>>>,
     /// Write-locked while segment files are renamed, read-locked while one is opened by name.
     swapping: RwLock<()>,
@@ -84,6 +118,9 @@ pub struct Log {
     /// `None` unless the log is compacted.
     expiry: Mutex<Option<Box<Expiry>>>,
     epochs: EpochCache,
+    /// The transactions that hold back the last stable offset. That offset is not stored:
+    /// [`Log::last_stable_offset`] computes it and limits it to `log_start..=high_watermark`, because
+    /// retention may have removed the start of an open transaction.
     undecided: UnstableOffsets,
     writes: Writes,
     syncs: Syncs,
@@ -314,7 +351,7 @@ impl Log {
     /// Replaces the segments. Waits until no other thread uses the index files of those that leave the log.
     pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
         debug_assert!(
-            segments.iter().flatten().is_sorted_by(|one, next| one.base_offset() < next.base_offset()),
+            segments.as_deref().is_none_or(are_in_order),
             "the segments of {} are out of order",
             self.partition
         );
@@ -425,6 +462,37 @@ impl Log {
         self.activate();
     }
 
+    /// Panics if an open log breaks one of the invariants of [`Log`]. The caller holds the writer, in
+    /// `state`.
+    ///
+    /// So the start, the end and the segments stand still. Other threads may raise the high watermark and the
+    /// recovery point meanwhile, but only up to the end, which breaks no comparison here.
+    fn assert_invariants(&self, state: &WriterState) {
+        // A log that is not open may be damaged or not recovered, and then has only the offsets of
+        // checkpoints.
+        let WriterState::Open(writer) = state else { return };
+        let partition = &self.partition;
+
+        // The last stable offset is in order whenever these offsets are. Computing it would forget ended
+        // transactions, and a debug build must behave like a release build.
+        let start = self.log_start.load(Ordering::Acquire);
+        let high_watermark = self.high_watermark.load(Ordering::Acquire);
+        let recovery_point = self.recovery_point.load(Ordering::Acquire);
+        let end = self.log_end.load(Ordering::Acquire);
+        assert!(
+            [0, start, high_watermark, end].is_sorted(),
+            "{partition} has the start {start}, the high watermark {high_watermark} and the end {end}"
+        );
+        assert!(recovery_point <= end, "{partition} is synced to {recovery_point}, but ends at {end}");
+
+        let segments = self.segments().expect("an open log has published its segments");
+        assert!(are_in_order(&segments), "the segments of {partition} are out of order");
+        assert!(
+            segments.last().is_some_and(|last| Arc::ptr_eq(last, &writer.segment)),
+            "the writer of {partition} does not append to the last segment"
+        );
+    }
+
     /// The log directory for a read. Fails while the directory is offline.
     pub(super) fn dir_for_read(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
         let log_dir = self.log_dir();
@@ -493,6 +561,10 @@ impl Log {
     }
 }
 
+fn are_in_order(segments: &[Arc<Segment>]) -> bool {
+    segments.is_sorted_by(|one, next| one.base_offset() < next.base_offset())
+}
+
 fn contains(segments: &[Arc<Segment>], segment: &Arc<Segment>) -> bool {
     segments
         .get(read::segment_of(segments, segment.base_offset()))
@@ -521,7 +593,28 @@ impl ClosedLogState {
 
 #[cfg(test)]
 mod tests {
+    use std::panic::{AssertUnwindSafe, catch_unwind};
+
     use super::*;
+    use crate::testing::{Fixture, NOW, append_ok, batch, config};
+
+    #[test]
+    fn each_offset_beyond_the_end_breaks_an_invariant() {
+        let fixture = Fixture::in_memory();
+        let log = fixture.log(config());
+        append_ok(&log, batch(NOW, &[b"value"]));
+        fixture.storage.settle();
+
+        let noticed = log.submit(|log, state| {
+            Ok::<_, Unusable>([&log.log_start, &log.high_watermark, &log.recovery_point].map(|field| {
+                let right = field.swap(2, Ordering::AcqRel);
+                let checked = catch_unwind(AssertUnwindSafe(|| log.assert_invariants(state)));
+                field.store(right, Ordering::Release);
+                checked.is_err()
+            }))
+        });
+        assert_eq!(noticed.wait_blocking().unwrap(), [true; 3]);
+    }
 
     #[test]
     fn idle_log_handle_takes_at_most_528_bytes() {

@@ -326,7 +326,13 @@ impl Log {
             }
             drop(queue);
 
-            if catch_unwind(AssertUnwindSafe(|| job(&self, &mut state))).is_err() {
+            let outcome = catch_unwind(AssertUnwindSafe(|| {
+                job(&self, &mut state);
+                if cfg!(debug_assertions) {
+                    self.assert_invariants(&state);
+                }
+            }));
+            if outcome.is_err() {
                 error!(partition = %self.partition(), "a job on the log panicked; the log is recovered");
                 self.reopen_unfinished(&mut state);
             }
