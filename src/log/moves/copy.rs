@@ -118,8 +118,8 @@ impl Copy {
 
     /// Writes the log's `ketcd-segments` into the copy, with the header that the new log directory expects.
     fn copy_list(&self, log: &Log) -> std::io::Result<()> {
-        // An error of the old disk must not count as a failure of the new disk. The copy can do without the rows,
-        // but not without `removed_end` (rule F9), which the open log also has in memory.
+        // An error of the old disk must not count as a failure of the new disk. The copy can do without the
+        // rows, but not without `removed_end` (rule F9), which the open log also has in memory.
         let mut rows = SegmentList::read(&log.location()).unwrap_or_default();
         let removed_end = Some(log.removed_end().get()).filter(|end| *end > 0);
         rows.notes.removed_end = rows.notes.removed_end.max(removed_end);

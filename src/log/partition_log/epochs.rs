@@ -66,10 +66,11 @@ impl Log {
         self.epochs.entries.lock().epoch_of(offset.get()).map(LeaderEpoch)
     }
 
-    /// Returns the row of `ketcd-segments` that describes a segment up to `end`, with the leader epochs of those
-    /// batches. Returns `None` if the segment is empty or its last batch is unknown.
+    /// Returns the row of `ketcd-segments` that describes a segment up to `end`, with the leader epochs of
+    /// those batches. Returns `None` if the segment is empty or its last batch is unknown.
     pub(super) fn row_of(&self, end: &SegmentEnd, indexes: IndexSums) -> Option<Row> {
-        // A scan would not see the offsets that compaction has removed after the last batch, so the row omits them.
+        // A scan would not see the offsets that compaction has removed after the last batch, so the row omits
+        // them.
         let end = SegmentEnd { offset: end.last_batch?.next_offset, ..*end };
         let epochs = self.epochs.entries.lock().within(end.base_offset..end.offset);
         Some(Row { end, indexes, epochs, aborted: None })

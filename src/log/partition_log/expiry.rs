@@ -85,8 +85,8 @@ impl Log {
         MutexGuard::map(self.expiry.lock(), |expiry| &mut **expiry.get_or_insert_default())
     }
 
-    /// Copies the notes on compaction from `ketcd-segments` into memory, where fetches read them. The holder of
-    /// the writer calls this after each change of that list, including the change that opens the log.
+    /// Copies the notes on compaction from `ketcd-segments` into memory, where fetches read them. The holder
+    /// of the writer calls this after each change of that list, including the change that opens the log.
     pub(super) fn load_notes(&self, notes: Notes) {
         if let Some(end) = notes.removed_end.filter(|end| *end > self.removed_end().get()) {
             self.lock_expiry().removed(end);

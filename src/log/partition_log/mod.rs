@@ -113,7 +113,8 @@ pub struct Log {
     swapping: RwLock<()>,
     /// See [`Log::has_uncommitted_reads`].
     uncommitted_reads: AtomicU32,
-    /// The file `ketcd-segments`. Lock order: `swapping`, the files of a segment's indexes, the lock of this list.
+    /// The file `ketcd-segments`. Lock order: `swapping`, the files of a segment's indexes, the lock of this
+    /// list.
     list: SegmentList,
     /// `None` unless the log is compacted.
     expiry: Mutex<Option<Box<Expiry>>>,

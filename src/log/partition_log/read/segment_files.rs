@@ -52,8 +52,8 @@ impl Log {
         self.load_index(segment, SegmentFile::Index, NotLoaded(0))
     }
 
-    /// Loads the part of an index that a search has `needed`, and counts the new map against the limit of the log
-    /// directory (rule S13). The caller holds the lock `swapping`.
+    /// Loads the part of an index that a search has `needed`, and counts the new map against the limit of the
+    /// log directory (rule S13). The caller holds the lock `swapping`.
     pub(super) fn load_index(
         &self,
         segment: &Arc<Segment>,

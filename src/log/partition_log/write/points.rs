@@ -121,8 +121,8 @@ impl Log {
         }
     }
 
-    /// Appends notes to `ketcd-segments` without a sync. They only help to recognize damage, so the log goes on
-    /// if the write fails.
+    /// Appends notes to `ketcd-segments` without a sync. They only help to recognize damage, so the log goes
+    /// on if the write fails.
     pub(crate) fn append_notes(&self, notes: Notes) {
         self.report_optional(self.list.append_notes(&self.location(), notes));
     }
@@ -154,7 +154,8 @@ impl Log {
         let row = point.row.as_ref().filter(|_| has_indexes);
         let added = self.list.add_point(&location, point.offset, row, self.log_dir().clock.elapsed());
 
-        // Old snapshots are removed even after an error: they must not pile up while the list cannot be written.
+        // Old snapshots are removed even after an error: they must not pile up while the list cannot be
+        // written.
         if let Some(segments) = self.segments() {
             let shortened = self.list.shorten(&location, &segments);
             let removed = self.list.remove_old_points(&location, &segments, self.high_watermark().get());
