@@ -26,7 +26,7 @@
 //! begins to read segment 100 at position 600.
 //!
 //! A reader stops before the first bad line, so a file that is cut anywhere is still a true list. Readers
-//! ignore unknown fields. `partition_log/list_file.rs` reads and writes the file.
+//! ignore unknown fields. `partition_log/segment_list/` reads and writes the file.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -110,7 +110,7 @@ impl TopicImage {
     }
 }
 
-/// The state of the data of a replica in an ISR or ELR ([`ketcd_base::types::rules`]).
+/// The state of the data of a replica in an ISR or ELR (see the terms in `src/RULES.md`).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ReplicaData {
     /// The broker is registered and has lost no data since.
