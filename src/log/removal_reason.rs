@@ -1,4 +1,7 @@
-//! Why records may be removed, and the evidence for it (rule S14). Pure. `ARCHITECTURE.md` says what happens if that is outdated.
+//! The reasons for which records may be removed, each with its evidence (rule S14). This module does no I/O.
+//!
+//! The section "Removal of records" at the [head of the crate](crate#removal-of-records) says for each reason
+//! what happens if its evidence is stale.
 
 use std::fmt;
 use std::ops::Range;

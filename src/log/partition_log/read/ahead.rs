@@ -1,4 +1,5 @@
-//! Loads and checks the next records of a reader that is behind, while its last ones are sent. The next read then waits for nothing.
+//! Reads ahead for a reader that is behind. While the reader's last records are being sent, a storage thread
+//! loads and checks its next records, so that its next read does not wait for the disk.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -13,12 +14,14 @@ use crate::partition_log::Log;
 use crate::segment::index::NotLoaded;
 use crate::segment::{BlockingIo, Segment};
 
-/// The most that is loaded and checked in one step. A reader that has caught up waits for one step.
+/// The maximum number of bytes that a read-ahead loads and checks in one step. A reader that has caught up
+/// with the read-ahead waits for one step.
 const STEP_BYTES: usize = 2 << 20;
 
 impl Log {
-    /// Prepares the `bytes` after `cursor` and before `end` on a storage thread, unless half of them are ready. Returns immediately. The
-    /// records stay in the page cache, and use no memory of this process.
+    /// Lets a storage thread load and check up to `bytes` of the records after `cursor` and before `end`,
+    /// unless the first half of them is ready. Returns immediately. The records stay in the page cache, and
+    /// use no memory of this process.
     pub fn read_ahead(self: &Arc<Self>, cursor: ReadCursor, end: Offset, bytes: usize) {
         let segments = self.segments_ref();
         let Some(segment) = segments.as_ref().and_then(|all| all.get(cursor.segment_in(all)?)) else {
@@ -43,8 +46,10 @@ impl Log {
         });
     }
 
-    /// Notes how much of a segment may be sent with `sendfile`. If a reader at `next` is beyond that, it brings the checkpoint forward:
-    /// until then its records are copied, at twice the CPU time.
+    /// Copies the high watermark from the checkpoint to the segment, where it limits what may be sent with
+    /// `sendfile`. If the reader, whose next offset is `next`, needs committed records beyond that limit,
+    /// this asks for an early write of the checkpoint. Until that write, the reader's records are copied,
+    /// which takes twice the CPU time.
     fn update_stored_high_watermark(self: &Arc<Self>, segment: &Segment, next: Offset) {
         let log_dir = self.log_dir();
         let stored = log_dir.checkpoints.lock().get(Checkpoint::HighWatermark, self.partition());
@@ -53,7 +58,7 @@ impl Log {
         if (stored..self.high_watermark().get()).contains(&next.get()) && log_dir.may_store_early() {
             let log = Arc::clone(self);
             let directory_id = log_dir.directory_id;
-            // After a failure, housekeeping tries again and reports it.
+            // If this write fails, housekeeping tries again and reports the error.
             drop(log_dir.store_soon(Checkpoint::HighWatermark, move |offsets| {
                 if log.directory_id() == directory_id && !log.is_removed() {
                     offsets.insert(log.partition().clone(), log.high_watermark().get());
@@ -62,7 +67,8 @@ impl Log {
         }
     }
 
-    /// Opens the file of a segment for `sendfile`, if that is needed and possible.
+    /// Opens the file of a segment for `sendfile`, unless it is already open. If the file cannot be opened,
+    /// the records are sent from the map.
     fn open_to_send(&self, segment: &Arc<Segment>) {
         let log_dir = self.log_dir();
         if segment.sendable_file().is_some() {
@@ -72,7 +78,7 @@ impl Log {
         let _no_swap = self.swapping.read();
         let file =
             log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.directory(), segment.base_offset()));
-        // Otherwise the name may belong to another file by now.
+        // If the segment was replaced or has left the log, its name may belong to another file by now.
         if let Some(file) = file
             && !segment.is_replaced()
             && self.has_segment(segment)
@@ -83,7 +89,8 @@ impl Log {
         }
     }
 
-    /// The reader's fetches end at other positions than the steps here, and need the index for that.
+    /// Loads the offset index of the cursor's segment. The reader's fetches end at other positions than the
+    /// steps of the read-ahead, and need the index to find these positions.
     fn load_index_ahead(&self, cursor: ReadCursor) {
         let segments = self.segments().unwrap_or_default();
         if let Some(segment) = cursor.segment_in(&segments).and_then(|at| segments.get(at)) {
@@ -91,7 +98,8 @@ impl Log {
         }
     }
 
-    /// Makes the reads that the reader will make. It gets their errors itself.
+    /// Reads the `bytes` after `cursor` and drops them, which leaves them checked and in the page cache.
+    /// Ignores errors, because the reader gets them from its own read.
     fn read_and_drop(&self, mut cursor: ReadCursor, end: Offset, mut bytes: usize) {
         while bytes > 0 {
             let options = ReadOptions {

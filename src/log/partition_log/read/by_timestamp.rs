@@ -1,4 +1,7 @@
-//! Finds offsets by timestamp (ListOffsets). Runs on a storage thread, because it reads batches.
+//! Finds offsets by timestamp, for ListOffsets. A search runs on a storage thread, because it reads batches.
+//!
+//! A *hole* is a damaged or missing range of a segment. A search for a timestamp fails if its answer may lie
+//! in a hole, because a later offset would make the client skip records.
 
 use std::cmp::Reverse;
 use std::sync::Arc;
@@ -26,12 +29,13 @@ use crate::segment::scan::next_position;
 pub struct FoundOffset {
     pub timestamp: Millis,
     pub offset: Offset,
-    /// Leader epoch of its batch.
+    /// The leader epoch of the record's batch, or `None` if the batch has no epoch.
     pub leader_epoch: Option<LeaderEpoch>,
 }
 
 impl Log {
-    /// The first record before `end` whose timestamp is at least `timestamp`. Compressed batches are decompressed as needed.
+    /// Finds the first record before `end` whose timestamp is at least `timestamp`. Decompresses batches as
+    /// needed.
     pub fn offset_for_timestamp(
         self: &Arc<Self>,
         timestamp: Millis,
@@ -39,7 +43,8 @@ impl Log {
     ) -> MaybeFuture<Result<Option<FoundOffset>, ReadError>> {
         self.search(move |log, segments| {
             let start = log.log_start_offset().get();
-            // The record may be in a hole at the end of a segment, unless an older one follows that.
+            // `passed` is a hole at the end of a segment that the search has passed. The wanted record may
+            // have been in that hole, unless the first record after the hole is still too old.
             let mut passed: Option<Hole> = None;
             for segment in segments.iter().filter(|segment| segment.base_offset() < end.get()) {
                 if segment.size_bytes() > 0 {
@@ -63,7 +68,8 @@ impl Log {
         })
     }
 
-    /// The first record with the largest timestamp among those before `end`.
+    /// Finds the record before `end` that has the largest timestamp. Of several such records, it finds the
+    /// first.
     pub fn max_timestamp_offset(
         self: &Arc<Self>,
         end: Offset,
@@ -80,7 +86,8 @@ impl Log {
                     break;
                 }
                 let found = log.find_in_segment(segment, largest, start)?.filter(|found| found.offset < end);
-                // The record was deleted, or is not before `end`.
+                // The record with the segment's largest timestamp may lie before the log start offset, or at
+                // or after `end`. Then the other batches of the segment must be compared.
                 let found = match found {
                     None => log.largest_in_segment(segment, start, end.get())?,
                     found => found,
@@ -91,7 +98,8 @@ impl Log {
         })
     }
 
-    /// Runs `read` on a storage thread, and repeats it if a segment that it needed has left the log.
+    /// Runs `read` on a storage thread, with the segments from the log start offset on. Repeats it if one of
+    /// the segments was replaced meanwhile, or if it has failed and a segment has left the log.
     fn search<T: Send + 'static>(
         self: &Arc<Self>,
         read: impl Fn(&Arc<Self>, &[Arc<Segment>]) -> Result<T, ReadError> + Send + 'static,
@@ -114,13 +122,13 @@ impl Log {
                 if !segments.iter().any(|segment| segment.is_replaced() || has_left(segment)) {
                     return found;
                 }
-                // The replacement is complete when this lock is free.
+                // Wait until the replacement of the segment is complete, which releases this lock.
                 drop(log.swapping.read());
             }
         })
     }
 
-    /// The last entry of a segment's time index for which `holds` is true. Waits for the disk.
+    /// Returns the last entry of a segment's time index for which `holds` is true. Waits for the disk.
     pub(crate) fn last_time_entry(
         &self,
         segment: &Arc<Segment>,
@@ -129,14 +137,16 @@ impl Log {
         self.retry(|| segment.floor_in(&segment.indexes.times, &holds))
     }
 
-    /// The first record of `segment` at or after offset `from` with at least `timestamp`.
+    /// Finds the first record of `segment`, at or after the offset `from`, whose timestamp is at least
+    /// `timestamp`.
     fn find_in_segment(
         &self,
         segment: &Arc<Segment>,
         timestamp: Millis,
         from: i64,
     ) -> Result<Option<FoundOffset>, ReadError> {
-        // Batches up to the last entry below the timestamp are all below it.
+        // The search can begin at the last index entry with a smaller timestamp, because all batches up to
+        // that entry have smaller timestamps too.
         let floor = self.last_time_entry(segment, |entry| entry.timestamp < timestamp)?;
         let begin = floor.map_or(0, |entry| i64::from(entry.relative_offset)) + segment.base_offset();
         let end_position = segment.size_bytes();
@@ -155,7 +165,8 @@ impl Log {
         Ok(None)
     }
 
-    /// The header at `position`, if its batch is intact: a damaged timestamp would make a search pass the batch.
+    /// Returns the header of the batch at `position`, and fails if that batch is damaged. Without this check,
+    /// a damaged timestamp could make a search skip the batch.
     fn checked_header(
         &self,
         segment: &Arc<Segment>,
@@ -173,7 +184,8 @@ impl Log {
         hole().map_or(Ok(header), |hole| Err(hole.error()))
     }
 
-    /// The first record with the largest timestamp among those of `segment` from offset `from` to `end`. Reads the header of every batch.
+    /// Finds the first record with the largest timestamp among the records of `segment` in `from..end`. Reads
+    /// the header of every batch in that range.
     fn largest_in_segment(
         &self,
         segment: &Arc<Segment>,
@@ -190,7 +202,8 @@ impl Log {
             if header.base_offset >= end {
                 break;
             }
-            // Some records of the first batch may be deleted.
+            // The first batch may begin before `from`, and its `max_timestamp` may belong to a deleted
+            // record.
             let timestamp = if header.base_offset < from {
                 let left = self.find_in_batch(segment, &map, position, &header, Millis::MAX, from)?;
                 left.map_or(-1, |left| left.timestamp)
@@ -207,7 +220,7 @@ impl Log {
         self.find_in_batch(segment, &map, position, &header, timestamp, from)
     }
 
-    /// [`find_in_batch`] for the batch at `position`.
+    /// Loads the batch at `position`, and searches its records with the function [`find_in_batch`].
     fn find_in_batch(
         &self,
         segment: &Arc<Segment>,
@@ -226,8 +239,12 @@ impl Log {
     }
 }
 
-/// The first record of a batch at or after offset `from` with at least `timestamp`; if none has, that with the largest timestamp. If the
-/// records decompress to more than the log allows, the first record: a reader that starts there misses nothing.
+/// Finds the first record of a batch, at or after the offset `from`, whose timestamp is at least `timestamp`.
+/// If all these records are older, the result is the record with the largest timestamp. `bytes` is the whole
+/// batch, including its header.
+///
+/// If the records decompress to more bytes than the topic allows, the result is the first offset of the batch
+/// that is not before `from`. A reader that starts there misses nothing.
 pub fn find_in_batch(
     header: &BatchHeader,
     bytes: &[u8],

@@ -1,12 +1,15 @@
-//! Notices aborted transactions that a `.txnindex` lacks although no sum can show it (rule S6). Waits for the disk.
+//! Finds aborted transactions that are missing from a `.txnindex` for which the log has no checksum
+//! (rule S6). The functions here wait for the disk.
 //!
-//! A segment without aborted transactions has no `.txnindex`. So if the file of a segment from Kafka or from ketcd 0.5.0 is lost, only the
-//! batches can tell. Reading all such segments would take as long as the log is large. Instead, a reader follows the transactions in the records
-//! that it has asked for to their markers.
+//! A segment without aborted transactions has no `.txnindex`. Kafka and ketcd 0.5.0 stored no checksum of
+//! that file, so if their segment loses the file, only the batches can show the loss. Reading all such
+//! segments would take time in proportion to the size of the log. Instead, a reader *walks* over the batches:
+//! it follows the transactions in the records that it has asked for to their markers.
 //!
-//! For example, a consumer reads the offsets 100 to 200, and producer 7 has a transactional batch at 150. The walk over the batch headers begins
-//! at 100 and ends at that producer's marker, at 230. If the marker aborts and its segment does not list it, that segment's index is rebuilt.
-//! Without a transactional batch, the walk ends at 200.
+//! For example, a consumer reads the offsets 100 to 200, and producer 7 has a transactional batch at 150. The
+//! walk over the batch headers begins at 100 and ends at that producer's marker, at 230. If that is an abort
+//! marker and its segment does not list the transaction, the segment's `.txnindex` is rebuilt. Without a
+//! transactional batch, the walk ends at 200.
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -23,28 +26,30 @@ use crate::producers::transactions::AbortedTransaction;
 use crate::segment::scan::{ScanOptions, next_position, scan_from};
 use crate::segment::{BlockingIo, Segment};
 
-/// Bytes that a walk reads before it checks whether it may end.
+/// The number of bytes that a walk to the transaction markers reads before it checks whether it may end.
 const STRIDE_BYTES: u32 = 256 << 10;
 
 /// Follows transactions through the batches of a log.
 struct Walk {
-    /// The batches before this offset were seen.
+    /// The walk has seen the batches before this offset.
     next: i64,
     /// For each producer whose marker is still to come, the offset of its first batch in this walk.
     open: HashMap<i64, i64>,
 }
 
 impl Walk {
-    /// The walk has seen the markers of all transactional records before this offset.
+    /// Returns the offset before which the walk has seen the marker of each transactional record.
     fn decided_end(&self) -> i64 {
         self.open.values().copied().fold(self.next, i64::min)
     }
 
-    /// Takes the next batch. Returns whether it is a marker that aborts records which the walk has seen.
+    /// Adds the next batch to the walk. Returns whether it is a marker that aborts records which the walk has
+    /// seen.
     fn add(&mut self, header: &BatchHeader, batch: &[u8]) -> bool {
         self.next = self.next.max(header.next_offset());
         if !header.is_control() {
-            // Compaction empties only batches of decided transactions, and may have removed their marker.
+            // An empty batch opens no transaction. Compaction empties only the batches of decided
+            // transactions, and may have removed their marker.
             if header.is_transactional() && header.record_count > 0 {
                 self.open.entry(header.producer_id).or_insert(header.base_offset);
             }
@@ -66,12 +71,13 @@ impl Log {
         }
 
         let end = self.walk_to_markers(&offsets)?;
-        // Otherwise each fetch within a long transaction would walk to its marker again.
+        // Remember the result, or each fetch within a long transaction would walk to its marker again.
         first.note_aborts_compared(offsets.start..end);
         Ok(())
     }
 
-    /// Returns the offset up to which no record lacks its aborted transaction any more.
+    /// Follows the transactions with records at `offsets` to their markers, and rebuilds each `.txnindex`
+    /// that lacks one of them. Returns the offset up to which no further walk is needed.
     fn walk_to_markers(&self, offsets: &Range<i64>) -> Result<i64, ReadError> {
         let mut walk = Walk { next: offsets.start, open: HashMap::new() };
         while walk.decided_end() < offsets.end {
@@ -95,7 +101,8 @@ impl Log {
         Ok(walk.decided_end())
     }
 
-    /// The segment with `offset`. `None` if the aborted transactions from there on are all confirmed.
+    /// Returns the first segment that ends after `offset`. Returns `None` if no `.txnindex` can lack an abort
+    /// marker at or after `offset`, so that no walk is needed.
     fn segment_to_walk(&self, offset: i64) -> Result<Option<Arc<Segment>>, ReadError> {
         let segments = self.segments().ok_or_else(|| self.why_closed())?;
         let first = segments.partition_point(|segment| segment.end_offset() <= offset);
@@ -105,7 +112,8 @@ impl Log {
         Ok(if is_unconfirmed { ahead.first().cloned() } else { None })
     }
 
-    /// Continues a walk for [`STRIDE_BYTES`], or for one batch if that is larger. Returns the offsets of the markers that abort its records.
+    /// Continues a walk for [`STRIDE_BYTES`], or for one batch if that batch is larger. Returns the offsets
+    /// of the markers that abort records which the walk has seen.
     fn walk_stride(&self, segment: &Arc<Segment>, walk: &mut Walk) -> Result<Vec<i64>, ReadError> {
         let mut markers = Vec::new();
         let Some((map, position)) = self.retry(|| self.map_stride(segment, walk.next))? else {
@@ -123,7 +131,8 @@ impl Log {
         Ok(markers)
     }
 
-    /// Maps a segment up to the end of the stride that begins with the offset `from`, and finds the position of that offset. `None` if the
+    /// Returns a map of the segment that ends [`STRIDE_BYTES`] after the batch with the offset `from` begins,
+    /// and the position of that batch. The map includes at least that whole batch. Returns `None` if the
     /// segment has no such batch, or has left the log.
     fn map_stride(&self, segment: &Arc<Segment>, from: i64) -> Result<Option<(Map, u32)>, BlockingIo> {
         let size = segment.size_bytes();
@@ -142,7 +151,8 @@ impl Log {
         Ok(Some((map.first(end as usize), position)))
     }
 
-    /// Rebuilds the aborted transactions of a segment if they lack one of the abort `markers`.
+    /// Rebuilds the `.txnindex` of a segment if it lacks the transaction of one of the abort markers at the
+    /// offsets `markers`.
     fn rebuild_unless_listed(&self, segment: &Arc<Segment>, markers: &[i64]) -> Result<(), ReadError> {
         if markers.is_empty() || segment.aborts_unconfirmed_before() == 0 || segment.are_aborted_lost() {
             return Ok(());

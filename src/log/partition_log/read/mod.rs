@@ -1,6 +1,20 @@
-//! Reads slices of mapped segments, located by cursor or by index. The calling thread never waits for a disk.
+//! Reads batches from a log, as slices of memory-mapped segments. A read finds its first batch with the
+//! reader's [`ReadCursor`], or else with the offset index.
 //!
-//! For a reader that is behind, `ahead.rs` loads and checks the records, and `may_send_from_file` chooses how they are sent.
+//! The calling thread never waits for a disk. An attempt that would have to wait returns a [`BlockingIo`],
+//! which says what it needs. A storage thread then provides that, and repeats the attempt.
+//!
+//! For example, a consumer fetches offset 1500 from a sealed segment that begins at offset 1000 and is not
+//! mapped. The first attempt asks for the segment to be opened. Further attempts ask for the pages that are
+//! not in memory, and for a check of the batches' CRCs. The last attempt returns the batches up to offset
+//! 1800, and a cursor with the position of that offset. So the next fetch does not search for its first
+//! batch.
+//!
+//! A *hole* is a damaged or missing range of a segment. A read ends before a hole, and a read that begins in
+//! a hole fails.
+//!
+//! For a reader that is behind, `ahead.rs` loads and checks the next records in advance, and
+//! [`Log::may_send_from_file`] decides whether they are sent with `sendfile`.
 
 mod ahead;
 pub(crate) mod by_timestamp;
@@ -27,21 +41,24 @@ use crate::format::offset;
 use crate::segment::scan::next_position;
 use crate::segment::{BlockingIo, Segment};
 
-/// Attempts of a read that must first open segments or load pages.
+/// The maximum number of attempts of a read that must first open segments, load pages or check batches.
 const ATTEMPTS: usize = 64;
-/// Fewer bytes are cheaper to copy together with the rest of a response than to send with a call of their own.
+/// The smallest chunk that is sent with `sendfile`. Copying a smaller chunk together with the rest of the
+/// response is cheaper than a system call of its own.
 const SENDFILE_BYTES_MIN: usize = 64 << 10;
 
-/// What to read.
+/// The limits of a [`Log::read`], and the reader's cursor.
 #[derive(Debug, Clone, Copy)]
 pub struct ReadOptions {
-    /// Maximum number of bytes.
+    /// The maximum total size of the batches. Only `min_one_batch` lets a read exceed it.
     pub max_bytes: usize,
-    /// Return one whole batch even if it is larger than `max_bytes`.
+    /// Whether the read returns its first batch even if that batch is larger than `max_bytes`.
     pub min_one_batch: bool,
-    /// Only batches that end at or before this offset: high watermark, last stable offset or log end.
+    /// The read returns only batches that end at or before this exclusive offset. Callers pass the high
+    /// watermark, the last stable offset or the log end offset.
     pub end: Offset,
-    /// The end of this reader's last read. Saves the index lookup; ignored if its offset is not the requested one.
+    /// Where this reader's last read ended, which saves the lookup in the index. The read does not begin at
+    /// the cursor if the cursor's offset is not the requested offset.
     pub cursor: Option<ReadCursor>,
 }
 
@@ -49,24 +66,26 @@ pub struct ReadOptions {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct ReadCursor {
     segment: i64,
-    /// A cleaned segment has the base offset of the segment that it replaces, but other positions.
+    /// The id of the segment. The base offset alone does not identify a segment: a compacted segment has the
+    /// base offset of the segment that it replaces, but its batches have other positions.
     id: u32,
     position: u32,
     offset: i64,
 }
 
 impl ReadCursor {
-    /// A cursor outside of all segments, which only knows its offset.
+    /// Returns a cursor that has an offset but no position, so a read with it searches the index.
     pub const fn at(offset: Offset) -> Self {
         Self { segment: -1, id: 0, position: 0, offset: offset.get() }
     }
 
-    /// The offset of the next read.
+    /// Returns the offset at which the next read begins.
     pub fn offset(&self) -> Offset {
         offset(self.offset)
     }
 
-    /// The index of its segment, unless that is gone or replaced.
+    /// Returns the index of the cursor's segment in `segments`, or `None` if that segment was removed or
+    /// replaced.
     fn segment_in(&self, segments: &[Arc<Segment>]) -> Option<usize> {
         let at = segments.binary_search_by_key(&self.segment, |segment| segment.base_offset()).ok()?;
         (segments.get(at)?.id() == self.id).then_some(at)
@@ -76,24 +95,30 @@ impl ReadCursor {
 /// The result of a read: whole batches, in order.
 #[derive(Debug, Clone, Default)]
 pub struct Read {
-    /// Slices of mapped segments. They keep the segments mapped, and never change (rule S3).
+    /// The batches, as slices of mapped segments. A slice keeps its segment mapped, and its bytes never
+    /// change (rule S3).
     pub chunks: SmallVec<[Bytes; 2]>,
-    /// The files of those `chunks` that may be sent with `sendfile`.
+    /// The segment files of the `chunks` that may be sent with `sendfile`.
     pub files: FilesOfSlices,
-    /// Total size of `chunks`.
+    /// The total size of `chunks`.
     pub size_bytes: usize,
-    /// The start of the next read. `None` if it is unknown, or if nothing was read and there was no cursor.
+    /// Where the next read begins. This is `None` if the next offset is unknown, or if nothing was read and
+    /// the caller passed no cursor.
     pub cursor: Option<ReadCursor>,
 }
 
 impl Log {
-    /// Reads batches, starting with the one that contains `from`. Records before `from` in that batch are included: the client skips them,
-    /// as with Kafka.
+    /// Reads batches, beginning with the batch that contains `from`. That batch may have records before
+    /// `from`, which the client skips, as it does with Kafka.
     ///
-    /// Empty if `from` is at `options.end`, or the first batch is larger than `max_bytes` and `min_one_batch` is not set.
+    /// The result is empty if `from` has reached `options.end`, or if the first batch is larger than
+    /// `max_bytes` and `min_one_batch` is not set.
+    ///
     /// # Cost
-    /// No copy. With a cursor there is no search; without one, two binary searches and a scan of about `index.interval.bytes`. A storage
-    /// thread first loads pages that are not in memory.
+    ///
+    /// A read copies no records. With a cursor, it does not search for its first batch. Without a cursor, it
+    /// makes two binary searches and scans about `index.interval.bytes`. A storage thread first loads the
+    /// pages that are not in memory.
     pub fn read(
         self: &Arc<Self>,
         from: Offset,
@@ -115,13 +140,13 @@ impl Log {
         }
     }
 
-    /// Whether [`Log::read`] would wait for a storage thread. It queues nothing.
+    /// Whether [`Log::read`] would wait for a storage thread. This call queues no work for such a thread.
     pub fn read_needs_disk(&self, from: Offset, options: &ReadOptions) -> bool {
         !matches!(self.read_now(from.get(), options), Ok(_) | Err(BlockingIo::Failed(_)))
     }
 
-    /// Whether a read from `from` to `end` would succeed without records, if the log's directory is online. This costs much less than that
-    /// read, and does not count as a use of the log.
+    /// Whether a read from `from` to `end` would succeed and return no records, provided that the log's
+    /// directory is online. This call costs much less than that read, and does not count as a use of the log.
     #[inline]
     pub fn is_empty_read(&self, from: Offset, end: Offset) -> bool {
         from == end
@@ -129,7 +154,8 @@ impl Log {
             && self.is_recovered()
     }
 
-    /// Repeats `step` until it has all that it needs. Waits for the disk.
+    /// Calls `step` until it succeeds, and provides what it asks for between the calls. Gives up with an I/O
+    /// error after [`ATTEMPTS`] calls. Waits for the disk.
     pub(crate) fn retry<T>(&self, mut step: impl FnMut() -> Result<T, BlockingIo>) -> Result<T, ReadError> {
         for _ in 0..ATTEMPTS {
             match step() {
@@ -141,7 +167,7 @@ impl Log {
         Err(ReadError::Unusable(Unusable::Io(Arc::new(ErrorKind::OutOfMemory.into()))))
     }
 
-    /// Does what a read needs before its next attempt. Blocks on the disk.
+    /// Does the I/O that a read needs before its next attempt. Waits for the disk.
     pub(crate) fn provide(&self, need: BlockingIo) -> Result<(), ReadError> {
         match need {
             BlockingIo::Failed(error) => Err(error),
@@ -151,7 +177,7 @@ impl Log {
                 self.load(&segment, || self.load_index(&segment, kind, needed))
             }
             BlockingIo::Check(segment, range) => match self.check(&segment, range) {
-                // The segment keeps the position of the damage: the next attempt reads up to it.
+                // The check has stored the hole in the segment, so the next attempt reads up to the hole.
                 Err(ReadError::Damaged { .. }) => Ok(()),
                 checked => checked,
             },
@@ -166,7 +192,8 @@ impl Log {
         }
     }
 
-    /// The map of a segment that housekeeping may have unmapped since the caller used it. `None` if the segment is gone.
+    /// Returns a map of at least `length` bytes of a segment, and opens the segment again if housekeeping has
+    /// unmapped it since the caller used it. Returns `None` if the segment is gone. Waits for the disk.
     pub(super) fn map_again(
         &self,
         segment: &Arc<Segment>,
@@ -213,7 +240,8 @@ impl Log {
                 Ok(_) => break,
                 // Return the batches that are available instead of waiting for more.
                 Err(_) if read.size_bytes > 0 => break,
-                // A batch header is unreadable: check the whole segment once.
+                // A batch header is bad, and no hole is known there yet. A check of the whole segment finds
+                // the hole, so this happens only once.
                 Err(BlockingIo::Failed(ReadError::Damaged { position, .. }))
                     if !segment.has_hole_at(position) =>
                 {
@@ -225,7 +253,8 @@ impl Log {
         Ok(read)
     }
 
-    /// Adds the batches of one segment, starting at `position`, or at the batch that contains `from`.
+    /// Adds the batches of one segment to `read`. Begins at `position`, or without a position at the batch
+    /// that contains the offset `from`.
     fn read_segment(
         &self,
         segment: &Arc<Segment>,
@@ -235,7 +264,8 @@ impl Log {
         options: &ReadOptions,
         read: &mut Read,
     ) -> Result<ReadOn, BlockingIo> {
-        // ORDER: a truncation lowers the end before it replaces the file, so this file has everything before the end.
+        // ORDER: get the file before the end. A truncation lowers the end before it replaces the file, so
+        // this file has all bytes before the end that is read here.
         let file = segment.sendable_file();
         let (end_offset, end_position) = segment.tail();
 
@@ -255,7 +285,8 @@ impl Log {
             _ => segment.position_with(&map, from, self.config_ref().cleanup_compact)?,
         };
 
-        // `bound` is the position of `end`; `limit` below is the position of `max_bytes`.
+        // `bound` is the position of the offset `end`, and `limit` below is the position at which the read
+        // reaches `max_bytes`.
         let bound = if end >= end_offset { end_position } else { segment.position_of(&map, end)? };
         let (bound, end) = match &hole {
             Some(hole) if hole.bytes.start <= bound => (hole.bytes.start, hole.offsets.start),
@@ -264,7 +295,8 @@ impl Log {
 
         let left = options.max_bytes.saturating_sub(read.size_bytes);
         let limit = u32::try_from((position as usize).saturating_add(left)).unwrap_or(u32::MAX);
-        // Before the search for a boundary, which begins at the limit: Linux reads large pieces only if pages are used in their order.
+        // Probe the whole range before the search for a batch boundary, which begins near the limit. Linux
+        // reads large pieces of a file only if its pages are used in order.
         let probed = bound.min(limit);
         segment.probe(&map, position..probed)?;
         let (mut cut, mut next_offset) = if bound <= limit {
@@ -288,7 +320,8 @@ impl Log {
                 return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
             }
             if segment.hole_ahead_of(from) != hole {
-                // Another thread has just judged the segment, which counts as checked since.
+                // Another thread has just checked the segment and changed its holes. The range now counts as
+                // checked, but it was chosen without knowing these holes.
                 return Err(BlockingIo::Check(Arc::clone(segment), position..cut));
             }
             let chunk = map
@@ -299,7 +332,8 @@ impl Log {
             {
                 read.files.add(&chunk, MappedFile { file, map: Map::clone(&map) });
             } else {
-                // These pages are read anyway, whereas `sendfile` maps none.
+                // Checking the offsets is cheap here, because sending from the map reads these pages anyway.
+                // With `sendfile`, the check would map pages that nothing else needs.
                 let until = next_offset.unwrap_or(end_offset).min(end_offset);
                 segment.check_offsets(&chunk, position, from..until, || self.may_have_gaps())?;
             }
@@ -318,9 +352,15 @@ impl Log {
         Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
     }
 
-    /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead of from the map. Only committed
-    /// records are never overwritten. A socket keeps their pages even if this process is killed, so the next one must know that they are
-    /// committed. The map is as cheap for readers at the end of the log, which share its pages.
+    /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead
+    /// of from the map.
+    ///
+    /// The batches must be committed, because a truncation may overwrite other records. A socket keeps the
+    /// pages of the file even if this process is killed. So the next process must know that the batches are
+    /// committed too, and they must lie below the high watermark in the checkpoint file.
+    ///
+    /// Readers near the end of the log use the map. They share its pages, which makes it as cheap as
+    /// `sendfile`.
     fn may_send_from_file(&self, segment: &Segment, range: Range<u32>, next_offset: Option<i64>) -> bool {
         let committed =
             self.high_watermark().get().min(segment.stored_high_watermark.load(Ordering::Relaxed));
@@ -336,7 +376,7 @@ enum ReadOn {
     Done,
 }
 
-/// Index of the segment that contains `offset`.
+/// Returns the index of the last segment that begins at or before `offset`, or 0 if there is no such segment.
 pub(super) fn segment_of(segments: &[Arc<Segment>], offset: i64) -> usize {
     segments.partition_point(|segment| segment.base_offset() <= offset).saturating_sub(1)
 }

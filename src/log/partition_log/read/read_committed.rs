@@ -1,4 +1,10 @@
-//! What consumers with `read_committed` need: the last stable offset and the aborted transactions.
+//! Provides what consumers with `isolation.level=read_committed` need: the last stable offset and the aborted
+//! transactions.
+//!
+//! A transaction is *undecided* while it is open, and also after its end until the high watermark has passed
+//! its marker. For example, a transaction has records from offset 10 on, and its marker at 14. While the high
+//! watermark is between 10 and 14, the last stable offset is 10. It moves on when the high watermark reaches
+//! 15.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -14,19 +20,22 @@ use crate::partition_log::Log;
 use crate::producers::transactions::{self, AbortedTransaction, Change, OngoingTransactions};
 use crate::segment::{BlockingIo, Segment};
 
-/// Committed transactions are removed from the list of ended ones when it is longer than this.
+/// The length from which an append prunes the list of ended transactions. Pruning removes the transactions
+/// whose marker is below the high watermark.
 const ENDED_MAX: usize = 64;
 
-/// A list of segments; see [`Log::segments_version`].
+/// The list of segments that a log had at one moment. [`Log::has_segments`] tells whether the log still has
+/// that list.
 #[derive(Debug)]
 pub struct SegmentListVersion(Option<Arc<Vec<Arc<Segment>>>>);
 
-/// The transactions of a log whose outcome is not committed.
+/// The undecided transactions of a log: they are open, or the high watermark has not passed their marker.
 #[derive(Debug)]
 pub(crate) struct UnstableOffsets {
-    /// `None` until the log has a transaction, because most logs never get one.
+    /// The transactions are allocated only when the log has one, because most logs never do.
     transactions: Mutex<Option<Box<OngoingTransactions>>>,
-    /// A lower bound of their first offset; `i64::MAX` if there are none.
+    /// A lower bound of the first offset of the undecided transactions, which can be read without the lock.
+    /// It is `i64::MAX` if there are none.
     from: AtomicI64,
 }
 
@@ -40,8 +49,9 @@ impl UnstableOffsets {
 }
 
 impl Log {
-    /// End of the records that `read_committed` consumers may read: the high watermark, or the first offset of the first transaction
-    /// whose outcome is not committed.
+    /// Returns the end of the records that `read_committed` consumers may read. That is the high watermark,
+    /// or the first offset of the first undecided transaction if that is lower. A transaction is undecided
+    /// until the high watermark has passed its marker.
     #[inline]
     pub fn last_stable_offset(&self) -> Offset {
         let high_watermark = self.high_watermark();
@@ -59,15 +69,17 @@ impl Log {
         offset(first).max(self.log_start_offset()).min(high_watermark)
     }
 
-    /// Applies a change of a transaction, before the batch is published. Returns the transaction if it was aborted.
+    /// Records that a transaction begins or ends. The caller must do this before readers can see the batch.
+    /// Returns the transaction if it was aborted.
     pub(crate) fn change_transactions(&self, change: Change) -> Option<AbortedTransaction> {
         let mut locked = self.undecided.transactions.lock();
         let undecided = locked.get_or_insert_default();
         if let Change::Began(first_offset) = change {
             self.undecided.from.fetch_min(first_offset, Ordering::AcqRel);
         }
-        // A follower may never compute its last stable offset. The high watermark may stay behind for many transactions: the longer the list,
-        // the less often it is pruned.
+        // Computing the last stable offset prunes the ended transactions, but a follower may never compute
+        // it. The high watermark may stay behind for many transactions, so the list is pruned only when its
+        // length is a power of two.
         let count = undecided.ended_count();
         if count >= ENDED_MAX && count.is_power_of_two() && matches!(change, Change::Ended { .. }) {
             undecided.first(self.high_watermark().get());
@@ -75,7 +87,7 @@ impl Log {
         undecided.apply(change)
     }
 
-    /// Replaces the undecided transactions, when the log is opened or truncated.
+    /// Replaces the log's undecided transactions, when the log is opened or truncated.
     pub(crate) fn set_undecided(&self, mut transactions: OngoingTransactions) {
         let mut undecided = self.undecided.transactions.lock();
         let first = transactions.first(self.high_watermark().get());
@@ -83,17 +95,18 @@ impl Log {
         self.undecided.from.store(first.unwrap_or(i64::MAX), Ordering::Release);
     }
 
-    /// First offset of the first open transaction.
+    /// Returns the first offset of the first transaction that has no marker yet.
     pub(crate) fn first_undecided(&self) -> Option<i64> {
         self.undecided.transactions.lock().as_ref()?.first_open()
     }
 
-    /// See [`OngoingTransactions::open_since`].
+    /// Returns the offset since which some transaction has been open at all times, or `None` if no
+    /// transaction is open. The true offset may be lower, as [`OngoingTransactions::open_since`] explains.
     pub(crate) fn undecided_since(&self) -> Option<i64> {
         self.undecided.transactions.lock().as_ref()?.open_since()
     }
 
-    /// The present list of segments, to find out with [`Log::has_segments`] whether it has changed since.
+    /// Returns the present list of segments. [`Log::has_segments`] tells later whether the list has changed.
     pub fn segments_version(&self) -> SegmentListVersion {
         SegmentListVersion(self.segments())
     }
@@ -106,11 +119,12 @@ impl Log {
         }
     }
 
-    /// The aborted transactions with records in `from..to`, for consumers with `read_committed`
-    /// (`UnifiedLog.collectAbortedTransactions`).
+    /// Returns the aborted transactions with records in `from..to`, for consumers with `read_committed`
+    /// (Kafka's `UnifiedLog.collectAbortedTransactions`).
     ///
-    /// They belong to records that were read before only if the list of segments has not changed since: the cleaner removes aborted records
-    /// and their transactions together.
+    /// The result matches the records of an earlier read only if the list of segments has not changed since
+    /// that read, because the cleaner removes aborted records together with their transactions.
+    /// [`Log::has_segments`] checks that.
     pub fn aborted_transactions(
         self: &Arc<Self>,
         from: Offset,
@@ -131,13 +145,16 @@ impl Log {
     }
 }
 
-/// Collects aborted transactions segment by segment, because those of many segments are not in memory together.
+/// Collects aborted transactions segment by segment, because a search may cover more segments than are loaded
+/// at the same time.
 struct AbortedSearch {
     offsets: Range<i64>,
-    /// The markers before this offset are collected; `None` when all are.
+    /// The search has collected the transactions whose markers lie before this offset. This is `None` when
+    /// the search is complete.
     next: Option<i64>,
     found: Vec<AbortedTransaction>,
-    /// Whether one of the segments may lack a transaction: see [`Segment::aborts_unconfirmed_before`].
+    /// Whether the `.txnindex` of a searched segment may lack a transaction, because the log has no checksum
+    /// of that file ([`Segment::aborts_unconfirmed_before`]).
     is_unconfirmed: bool,
 }
 
@@ -146,7 +163,9 @@ impl AbortedSearch {
         Self { next: Some(offsets.start), offsets, found: Vec::new(), is_unconfirmed: false }
     }
 
-    /// Goes on up to the first segment that must be opened. Fails only if that is the next one.
+    /// Continues the search up to the first segment whose aborted transactions are not loaded. Asks for that
+    /// segment to be opened only if the step began with it, so a step that has made progress succeeds. Also
+    /// fails if the log is closed, or if a segment's aborted transactions are lost.
     fn step(&mut self, log: &Log) -> Result<(), BlockingIo> {
         let Some(next) = self.next else { return Ok(()) };
         let segments = log.segments_ref();
@@ -179,7 +198,7 @@ impl AbortedSearch {
         Ok(())
     }
 
-    /// Waits for the disk.
+    /// Completes the search, and restores the transactions that a `.txnindex` lacks. Waits for the disk.
     fn finish(mut self, log: &Log) -> Result<Vec<AbortedTransaction>, ReadError> {
         self.collect_rest(log)?;
         if !self.is_unconfirmed {

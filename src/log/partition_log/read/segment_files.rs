@@ -1,4 +1,7 @@
-//! Opens the files of segments for readers. One that is missing, cut or unreadable is a hole. Waits for the disk.
+//! Opens the files of segments for readers. The functions here wait for the disk.
+//!
+//! A segment file that is missing, too short or unreadable becomes a [`Hole`]: the log reports its offsets as
+//! damaged, and still serves the other segments.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -16,7 +19,9 @@ use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::index::NotLoaded;
 
 impl Log {
-    /// Lets `open` use the files of a segment while they keep their names.
+    /// Calls `open` while the files of `segment` cannot be renamed. If `open` finds the segment's file
+    /// missing or unreadable, the segment becomes a hole. If the segment has left the log, a missing file is
+    /// no error, and the caller must look at the log's segments again.
     pub(super) fn load(
         &self,
         segment: &Arc<Segment>,
@@ -28,7 +33,7 @@ impl Log {
 
         let Err(error) = opened else { return Ok(()) };
         match error.kind() {
-            // It was deleted meanwhile: the next attempt sees the new segments.
+            // The segment has left the log meanwhile. The reader's next attempt sees the new segments.
             ErrorKind::NotFound if !self.has_segment(segment) => Ok(()),
             ErrorKind::NotFound => {
                 if !segment.has_holes() {
@@ -41,7 +46,7 @@ impl Log {
         }
     }
 
-    /// Maps a sealed segment and its offset index.
+    /// Maps a sealed segment and its offset index, and loads its aborted transactions.
     pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let map = self.open_records(segment)?.map(segment.size_bytes() as usize)?;
         if segment.with_aborted(|_| ()).is_none() && !segment.are_aborted_lost() {
@@ -83,7 +88,8 @@ impl Log {
         Ok(file)
     }
 
-    /// Handles the failure to load mapped pages. The disk has failed, unless the file was cut.
+    /// Returns the error for mapped pages that could not be loaded. If the file was cut or is gone, the
+    /// segment becomes a hole. Otherwise the log directory fails, unless the error is temporary.
     pub(crate) fn read_failed(&self, segment: &Arc<Segment>, error: io::Error) -> ReadError {
         match self.load(segment, || self.open_records(segment).map(drop)) {
             Err(cut @ ReadError::Damaged { .. }) => cut,
@@ -91,11 +97,13 @@ impl Log {
         }
     }
 
-    /// Checks all sealed segments, because an operator who deletes one segment file usually deletes several.
+    /// Looks for missing files among all sealed segments, because an operator who deletes one segment file
+    /// usually deletes several.
     fn note_all_missing_files(&self, error: &io::Error) {
         let _no_swap = self.hold_file_names();
         let segments = self.segments().unwrap_or_default();
-        // ORDER: the first one last, because the log may then begin after all that are known.
+        // ORDER: the first segment comes last. When its file is missing, the log start offset may move past
+        // all missing segments that are known by then.
         for segment in segments.iter().rev().skip(1).filter(|segment| !segment.has_holes()) {
             let is_missing =
                 self.open_records(segment).is_err_and(|error| error.kind() == ErrorKind::NotFound);
@@ -119,7 +127,8 @@ impl Log {
         hole.error()
     }
 
-    /// Judges the files again that could not be opened and now can, for example with another owner.
+    /// Tries again to open the segment files that were missing or unreadable, and checks each file that can
+    /// now be opened, for example because an operator has corrected its owner.
     pub fn retry_bad_files(self: &Arc<Self>) -> MaybeFuture<Result<(), ReadError>> {
         self.when_open(Work::Read, |log| {
             let is_of_file =

@@ -1,5 +1,8 @@
-//! Counts the reads that hold records above the high watermark, so that a truncation does not overwrite them (rule S3). A response to a
-//! follower can wait in a stalled connection for longer than its broker leads.
+//! Counts the reads that hold records above the high watermark, so that a truncation does not overwrite those
+//! records (rule S3).
+//!
+//! A read returns slices of the segment file, not copies. A response to a follower can wait in a stalled
+//! connection until this broker has lost the leadership and truncates its log.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -10,22 +13,25 @@ use ketcd_base::types::Offset;
 use super::Read;
 use crate::partition_log::Log;
 
-/// A read that may include uncommitted records. It counts until it is dropped.
+/// A guard for a read that may include uncommitted records. The log counts the read until the guard is
+/// dropped.
 pub(super) struct UncommittedRead(Arc<Log>);
 
 impl UncommittedRead {
-    /// To be called before a read up to `end`. `None` if all records before it are committed.
+    /// Counts a read up to `end`, and must be called before that read. Returns `None` if all records before
+    /// `end` are committed.
     pub fn begin(log: &Arc<Log>, end: Offset) -> Option<Self> {
         (end > log.high_watermark()).then(|| Self::of(log))
     }
 
     fn of(log: &Arc<Log>) -> Self {
-        // ORDER: a truncation publishes the new end and then changes the count by zero. So it sees this read, or this read sees that end.
+        // ORDER: a truncation publishes the new log end, and then reads the count by adding zero to it. So
+        // either the truncation sees this read, or this read sees the new end.
         log.uncommitted_reads.fetch_add(1, Ordering::AcqRel);
         Self(Arc::clone(log))
     }
 
-    /// Makes the read last until its records are dropped.
+    /// Adds a guard to each chunk of `read`, so that the log counts the read until all chunks are dropped.
     pub fn extend_to(&self, read: &mut Read) {
         for chunk in &mut read.chunks {
             *chunk =
