@@ -87,7 +87,7 @@ impl Conversion {
         let mut position = 0;
         let mut present = 0;
         while position < map.len() {
-            let rest = map.get(position..map.len()).unwrap_or_default();
+            let rest = map.get(position..map.len()).expect("the position is within the map");
             present = read_ahead(&map, present, position + rest.len().min(Prefix::BYTES))?;
             let size = Prefix::parse(rest).map_or(rest.len(), |prefix| prefix.size_bytes.min(rest.len()));
             present = read_ahead(&map, present, position + size)?;

@@ -100,11 +100,12 @@ impl CleaningPlan {
             segments.partition_point(|segment| segment.base_offset < end)
         };
         let cleanable = from_floor(segments, first_dirty.min(first_uncleanable));
-        let cleanable = cleanable.get(..until(cleanable, first_uncleanable)).unwrap_or_default();
+        let (cleanable, _) = cleanable.split_at(until(cleanable, first_uncleanable));
+        let (clean, _) = segments.split_at(until(segments, first_dirty));
         Self {
             first_dirty,
             first_uncleanable,
-            clean_bytes: sum(segments.get(..until(segments, first_dirty)).unwrap_or_default()),
+            clean_bytes: sum(clean),
             cleanable_bytes: sum(cleanable),
             is_overdue,
             is_disk_full,
@@ -127,10 +128,10 @@ impl CleaningPlan {
     }
 }
 
-/// The segments from the one that contains `offset`.
+/// Returns the segment that contains `offset`, and all later segments.
 fn from_floor(segments: &[SegmentInfo], offset: i64) -> &[SegmentInfo] {
     let at = segments.partition_point(|segment| segment.base_offset <= offset).saturating_sub(1);
-    segments.get(at..).unwrap_or_default()
+    segments.get(at..).expect("a search ends within the segments")
 }
 
 #[cfg(test)]

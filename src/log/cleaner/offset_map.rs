@@ -113,7 +113,7 @@ impl OffsetMap {
     /// The slot that has `hash`, or the free one where it belongs. There is always a free one.
     fn find(&self, hash: (u64, u64)) -> usize {
         let count = self.slots.len();
-        let mut at = usize::try_from(hash.0 % count.max(1) as u64).unwrap_or_default();
+        let mut at = usize::try_from(hash.0 % count.max(1) as u64).expect("the remainder is below a usize");
         while let Some(slot) = self.slots.get(at) {
             if slot[2] == 0 || (slot[0], slot[1]) == hash {
                 return at;

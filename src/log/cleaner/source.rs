@@ -137,14 +137,14 @@ impl Source {
                 pace.check()?;
             }
             present = read_ahead(&self.map, present, head.end).map_err(io)?;
-            let header = BatchHeader::parse(self.map.get(head).unwrap_or_default())
+            let header = BatchHeader::parse(self.map.get(head).expect("the map has `size` bytes"))
                 .map_err(|error| self.bad(position, error.to_string()))?;
             let end = start + header.size_bytes();
             if end > size {
                 return Err(self.bad(position, "the batch is longer than the segment".to_owned()));
             }
             present = read_ahead(&self.map, present, end).map_err(io)?;
-            let bytes = self.map.get(start..end).unwrap_or_default();
+            let bytes = self.map.get(start..end).expect("the map has `size` bytes");
             header.verify_crc(bytes).map_err(|error| self.bad(position, error.to_string()))?;
             continues(&found, &header, ScanOptions::known(base))
                 .map_err(|reason| self.bad(position, reason))?;

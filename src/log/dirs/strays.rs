@@ -102,7 +102,8 @@ impl LogDirs {
             let leader_epoch = log.latest_epoch().unwrap_or(LeaderEpoch(-1));
             return Ok(Extent { leader_epoch, end: log.log_end_offset() });
         }
-        let name = stray.directory.file_name().and_then(|name| name.to_str()).unwrap_or_default();
+        let name =
+            stray.directory.file_name().and_then(|name| name.to_str()).ok_or(io::ErrorKind::NotFound)?;
         let is_parent = |log_dir: &&Arc<LogDir>| stray.directory.parent() == Some(log_dir.volume.root());
         let log_dir = self.shared.log_dirs.iter().find(is_parent).ok_or(io::ErrorKind::NotFound)?;
         extent_on_disk(&log_dir.volume, name)

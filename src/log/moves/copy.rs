@@ -180,11 +180,11 @@ impl Copy {
             self.to.check_space(u64::from(end - *position))?;
             let source = open_source(log, segment).map_err(unreadable)?;
             while *position < end {
-                let count = usize::try_from(end - *position).unwrap_or(usize::MAX).min(CHUNK_BYTES);
+                let count = ((end - *position) as usize).min(CHUNK_BYTES);
                 self.buffer.resize(count, 0);
                 source.read_exact_at(&mut self.buffer, u64::from(*position)).map_err(unreadable)?;
                 file.write_at(&self.buffer, u64::from(*position)).map_err(failed)?;
-                *position = position.saturating_add(u32::try_from(count).unwrap_or(u32::MAX));
+                *position += u32::try_from(count).expect("the chunk ends at or before `end`");
                 copied(if *position == end { end_offset } else { base }, count)?;
             }
             file.sync().map_err(|error| self.to.fail("copy of a log", &error))?;

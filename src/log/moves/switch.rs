@@ -55,6 +55,15 @@ pub struct MovedLog {
 }
 
 impl MovedLog {
+    /// Decodes the file, or returns `None` if it is invalid. The file has no checksum. A negative offset must
+    /// not get into a checkpoint file, where it would make the offsets of all other logs unreadable too.
+    fn decode(bytes: &[u8]) -> Option<Self> {
+        let moved: Self = serde_json::from_slice(bytes).ok()?;
+        let mut offsets =
+            [moved.log_start, moved.high_watermark, moved.log_end].into_iter().chain(moved.cleaned);
+        offsets.all(|offset| offset >= 0).then_some(moved)
+    }
+
     fn of(log: &Log) -> Self {
         Self {
             partition: log.directory(),
@@ -92,7 +101,8 @@ struct Switch {
 /// the new directory has failed.
 pub fn switch(log: &Arc<Log>, state: &mut WriterState, copy: &mut Copy, one: &Move) -> Result<(), Stopped> {
     let writer = log.writer(state)?;
-    if copy.missing_bytes(&log.segments().unwrap_or_default()) > REST_BYTES_MAX {
+    let segments = log.segments().ok_or(Stopped::Changed)?;
+    if copy.missing_bytes(&segments) > REST_BYTES_MAX {
         return Err(Stopped::Changed);
     }
     if !one.begin_to_switch() {
@@ -238,7 +248,7 @@ impl Unfinished {
     /// The copy's note. `None` if it is missing or unreadable, which no crash causes.
     pub fn note(&self) -> io::Result<Option<(TopicPartition, MovedLog)>> {
         let read = self.log_dir.volume.read(&format!("{}/{MOVED_LOG}", self.name))?;
-        let moved: Option<MovedLog> = read.and_then(|bytes| serde_json::from_slice(&bytes).ok());
+        let moved = read.and_then(|bytes| MovedLog::decode(&bytes));
         Ok(moved.and_then(|moved| Some((TopicPartition::from_directory_name(&moved.partition)?, moved))))
     }
 
@@ -260,5 +270,25 @@ impl Unfinished {
         }
         self.log_dir.forget_note(partition);
         Ok(())
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn moved_log_with_a_negative_offset_is_invalid() {
+        let valid = serde_json::json!({
+            "partition": "t-0", "leader_epoch": -1,
+            "log_start": 0, "high_watermark": 5, "log_end": 7, "cleaned": 3,
+        });
+        assert!(MovedLog::decode(valid.to_string().as_bytes()).is_some());
+
+        for field in ["log_start", "high_watermark", "log_end", "cleaned"] {
+            let mut damaged = valid.clone();
+            damaged[field] = (-1).into();
+            assert_eq!(MovedLog::decode(damaged.to_string().as_bytes()), None, "{field}");
+        }
     }
 }

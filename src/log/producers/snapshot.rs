@@ -70,6 +70,11 @@ pub fn decode(bytes: &[u8]) -> Option<Producers> {
         let offset_delta = entry.get_i32();
         let timestamp = entry.get_i64();
 
+        // The answer to a retried batch has the batch's first offset, which must not be negative.
+        if last_offset >= 0 && i64::from(offset_delta) > last_offset {
+            return None;
+        }
+
         let last = Batch { last_sequence, last_offset, offset_delta, timestamp };
         let last = (last_offset >= 0).then_some(last);
         let mut state = ProducerState::new(epoch, entry.get_i32(), timestamp, last);
@@ -138,5 +143,18 @@ mod tests {
             assert!(decode(&damaged).is_none(), "byte {at}");
             assert!(decode(&bytes[..at]).is_none(), "cut at {at}");
         }
+    }
+
+    #[test]
+    fn snapshot_with_a_batch_before_offset_zero_is_rejected() {
+        let snapshot_with = |offset_delta| {
+            let batch = Batch { last_offset: 2, offset_delta, ..Batch::default() };
+            let mut producers = Producers::default();
+            producers.insert(5, ProducerState::new(0, -1, NOW, Some(batch)));
+            encode(&producers, NOW)
+        };
+
+        assert!(decode(&snapshot_with(2)).is_some());
+        assert!(decode(&snapshot_with(3)).is_none());
     }
 }

@@ -109,7 +109,7 @@ impl Log {
                 let segments = log.segments().ok_or_else(|| log.why_closed())?;
                 log.touch();
                 let first = segment_of(&segments, log.log_start_offset().get());
-                let found = read(log, segments.get(first..).unwrap_or_default());
+                let found = read(log, segments.get(first..).expect("a search ends within the segments"));
 
                 if let Err(ReadError::Damaged { segment: base, position, .. }) = &found
                     && let Some(segment) = segments.get(segment_of(&segments, base.get()))
@@ -232,10 +232,20 @@ impl Log {
     ) -> Result<Option<FoundOffset>, ReadError> {
         map.populate(position as usize..next_position(position, header) as usize)
             .map_err(|error| self.read_failed(segment, error))?;
-        let Some((header, bytes)) = segment.batch_at(map, position) else { return Ok(None) };
-        find_in_batch(&header, &bytes, timestamp, from, &self.config_ref()).map_err(|reason| {
-            ReadError::Damaged { segment: offset(segment.base_offset()), position, reason: reason.into() }
-        })
+
+        let damaged = |reason: String| ReadError::Damaged {
+            segment: offset(segment.base_offset()),
+            position,
+            reason: reason.into(),
+        };
+        match segment.batch_at(map, position) {
+            Some((header, bytes)) => {
+                find_in_batch(&header, &bytes, timestamp, from, &self.config_ref()).map_err(damaged)
+            }
+            // A truncation has removed the batch since the caller read its header.
+            None if next_position(position, header) > segment.size_bytes() => Ok(None),
+            None => Err(damaged("the header of the batch has changed".to_owned())),
+        }
     }
 }
 
@@ -264,7 +274,7 @@ pub fn find_in_batch(
     }
 
     let codec = header.codec().ok_or("the codec is unknown")?;
-    let body = bytes.get(BATCH_HEADER_BYTES..).unwrap_or_default();
+    let body = bytes.get(BATCH_HEADER_BYTES..).ok_or("the batch is shorter than its header")?;
     let plain = match compression::decompress(codec, body, plain_bytes_max(config)) {
         Ok(plain) => plain,
         Err(CompressionError::TooLarge { .. }) => return Ok(Some(first())),
@@ -285,4 +295,43 @@ pub fn find_in_batch(
     }
 
     Ok(largest.map(|(time, at)| found(time, at)))
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::File;
+    use std::os::unix::fs::FileExt;
+
+    use super::*;
+    use crate::format::empty::empty_batch;
+    use crate::format::file_names::SegmentFile;
+    use crate::testing::{Fixture, NOW, append_ok, batch, config};
+
+    #[test]
+    fn batch_that_is_damaged_during_a_search_is_an_error() {
+        let fixture = Fixture::new();
+        let log = fixture.log(config());
+        append_ok(&log, batch(NOW, &[b"value"]));
+
+        let segment = Arc::clone(&log.segments().unwrap()[0]);
+        let size = segment.size_bytes();
+        let map = log.retry(|| segment.map(size, size)).unwrap();
+        let header = log.checked_header(&segment, &map, 0, size).unwrap();
+        let find = || log.find_in_batch(&segment, &map, 0, &header, NOW, 0);
+        assert!(find().unwrap().is_some());
+
+        let file = File::options().write(true).open(fixture.file(&SegmentFile::Log.name(0))).unwrap();
+        let magic_position = 16;
+        file.write_all_at(&[9], magic_position).unwrap();
+        assert!(matches!(find(), Err(ReadError::Damaged { position: 0, .. })));
+    }
+
+    #[test]
+    fn batch_that_is_shorter_than_its_header_is_an_error() {
+        let bytes = empty_batch(0, 1, 0);
+        let header = BatchHeader::parse(&bytes).unwrap();
+
+        assert_eq!(find_in_batch(&header, &bytes, NOW, 0, &config()), Ok(None));
+        assert!(find_in_batch(&header, &bytes[..BATCH_HEADER_BYTES - 1], NOW, 0, &config()).is_err());
+    }
 }

@@ -107,7 +107,7 @@ impl Log {
         let segments = self.segments().ok_or_else(|| self.why_closed())?;
         let first = segments.partition_point(|segment| segment.end_offset() <= offset);
 
-        let ahead = segments.get(first..).unwrap_or_default();
+        let ahead = segments.get(first..).expect("a search ends within the segments");
         let is_unconfirmed = ahead.iter().any(|segment| segment.aborts_unconfirmed_before() > offset);
         Ok(if is_unconfirmed { ahead.first().cloned() } else { None })
     }
@@ -170,6 +170,6 @@ impl Log {
             return Ok(());
         }
 
-        self.load(segment, || rebuild_aborted(self, &self.segments().unwrap_or_default(), segment))
+        self.load(segment, || rebuild_aborted(self, &self.segments_to_replay()?, segment))
     }
 }

@@ -66,7 +66,9 @@ impl Log {
         let first = undecided.as_mut().and_then(|all| all.first(high_watermark.get())).unwrap_or(i64::MAX);
         self.undecided.from.store(first, Ordering::Release);
         drop(undecided);
-        offset(first).max(self.log_start_offset()).min(high_watermark)
+
+        // `first` is -1 if the log must be opened to find its transactions.
+        offset(first.max(self.log_start_offset().get())).min(high_watermark)
     }
 
     /// Records that a transaction begins or ends. The caller must do this before readers can see the batch.

@@ -50,11 +50,18 @@ impl Log {
     pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let map = self.open_records(segment)?.map(segment.size_bytes() as usize)?;
         if segment.with_aborted(|_| ()).is_none() && !segment.are_aborted_lost() {
-            load_aborted(self, &self.segments().unwrap_or_default(), segment)?;
+            load_aborted(self, &self.segments_to_replay()?, segment)?;
         }
 
         segment.set_map(map);
         self.load_index(segment, SegmentFile::Index, NotLoaded(0))
+    }
+
+    /// Returns the segments from which aborted transactions are rebuilt. A transaction may begin in an
+    /// earlier segment than its marker, so a rebuild without them could be wrong. If the log was closed, the
+    /// error is `NotFound`, which [`Log::load`] takes for a segment that has left the log.
+    pub(super) fn segments_to_replay(&self) -> io::Result<Arc<Vec<Arc<Segment>>>> {
+        self.segments().ok_or_else(|| ErrorKind::NotFound.into())
     }
 
     /// Loads the part of an index that a search has `needed`, and counts the new map against the limit of the
