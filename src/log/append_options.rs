@@ -12,14 +12,14 @@ pub enum Origin {
     Coordinator,
     /// A transaction coordinator, which ends a transaction in this partition.
     Marker {
-        /// The epoch of the marker is higher than that of its transaction (KIP-890). An open transaction with the epoch of the marker is
-        /// then a later one.
+        /// The epoch of the marker is higher than that of its transaction (KIP-890). An open transaction with
+        /// the epoch of the marker is then a later one.
         has_new_epoch: bool,
     },
 }
 
-/// The state of a log at the start of the check whether a batch is in an ongoing transaction (KIP-890, `VerificationGuard`). The result of
-/// the check is only valid if no marker of the producer came since.
+/// The state of a log at the start of the check whether a batch is in an ongoing transaction (KIP-890,
+/// `VerificationGuard`). The result of the check is only valid if no marker of the producer came since.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct VerificationGuard {
     pub(crate) leader_epoch: LeaderEpoch,
@@ -32,11 +32,11 @@ pub struct VerificationGuard {
 pub struct AppendOptions {
     /// The source of the batch.
     pub origin: Origin,
-    /// The first sequence of a producer that has no state in this log, after an earlier batch of it was refused and not sent again.
-    /// `None`: any sequence, since the state may have expired.
+    /// The first sequence of a producer that has no state in this log, after an earlier batch of it was
+    /// refused and not sent again. `None`: any sequence, since the state may have expired.
     pub begins_at: Option<i32>,
-    /// The transaction coordinator has confirmed that the partition belongs to the producer's transaction (rule T2). Needed for the first
-    /// batch of a transaction.
+    /// The transaction coordinator has confirmed that the partition belongs to the producer's transaction
+    /// (rule T2). Needed for the first batch of a transaction.
     pub verified: Option<VerificationGuard>,
     /// The calling thread has no time left, so a storage thread decompresses even a small batch.
     pub is_caller_busy: bool,

@@ -33,8 +33,8 @@ pub enum Unusable {
     /// Valid batches follow this hole, which is the first one. The log is not changed and not served.
     #[error("log is corrupt in segment {} at byte {}: {}", .0.segment, .0.bytes.start, .0.reason)]
     Corrupt(Box<Hole>),
-    /// A file could not be opened, created, read or mapped although the directory works, for example because of too many files or
-    /// maps.
+    /// A file could not be opened, created, read or mapped although the directory works, for example because
+    /// of too many files or maps.
     #[error("log file: {0}")]
     Io(Arc<io::Error>),
     /// The disk has no space for the next bytes of the log.
@@ -46,13 +46,15 @@ pub enum Unusable {
 }
 
 impl Unusable {
-    /// Records are missing or damaged in the log itself: see [`Log::accept_damage`](crate::Log::accept_damage).
+    /// Records are missing or damaged in the log itself: see
+    /// [`Log::accept_damage`](crate::Log::accept_damage).
     pub const fn is_damage(&self) -> bool {
         matches!(self, Self::EndMissing { .. } | Self::Corrupt(_))
     }
 }
 
-/// An I/O error of a log's files before [`LogDir::classify`](super::log_dir::LogDir::classify) has decided what it means, or the decision.
+/// An I/O error of a log's files before [`LogDir::classify`](super::log_dir::LogDir::classify) has decided
+/// what it means, or the decision.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FileError {
     #[error(transparent)]
@@ -104,8 +106,8 @@ pub enum AppendError {
     /// Kafka: `INVALID_RECORD`.
     #[error("invalid record: {reason}")]
     InvalidRecord { reason: &'static str },
-    /// Records that the topic refuses; at least one. Kafka: `INVALID_TIMESTAMP` if one has an invalid timestamp, else
-    /// `INVALID_RECORD`.
+    /// Records that the topic refuses; at least one. Kafka: `INVALID_TIMESTAMP` if one has an invalid
+    /// timestamp, else `INVALID_RECORD`.
     #[error("{}", describe_refused(.0))]
     RefusedRecords(Arc<[RefusedRecord]>),
     /// Larger than `max.message.bytes`. Kafka: `MESSAGE_TOO_LARGE`.
@@ -124,13 +126,15 @@ pub enum AppendError {
         /// `segment.bytes`.
         max_bytes: u32,
     },
-    /// The decompressed records exceed the limit. Kafka: `MESSAGE_TOO_LARGE`, after which the Java producer splits the batch.
+    /// The decompressed records exceed the limit. Kafka: `MESSAGE_TOO_LARGE`, after which the Java producer
+    /// splits the batch.
     #[error("the batch's records have more than {max_bytes} bytes when decompressed")]
     TooLargeDecompressed {
         /// The limit.
         max_bytes: usize,
     },
-    /// The compression codec is unknown or its data cannot be read. Kafka: `INVALID_RECORD`, because a retry would fail again.
+    /// The compression codec is unknown or its data cannot be read. Kafka: `INVALID_RECORD`, because a retry
+    /// would fail again.
     #[error("compressed records cannot be read: {reason}")]
     BadCompression {
         /// The error of the codec.
@@ -145,7 +149,8 @@ pub enum AppendError {
         /// The batch's first sequence.
         got: i32,
     },
-    /// The first batch of a transaction in this log, without the coordinator's confirmation. Kafka: `INVALID_TXN_STATE`.
+    /// The first batch of a transaction in this log, without the coordinator's confirmation. Kafka:
+    /// `INVALID_TXN_STATE`.
     #[error("the batch is not part of an ongoing transaction")]
     UnverifiedTransaction,
     /// A marker of a coordinator that was replaced. Kafka: `TRANSACTION_COORDINATOR_FENCED`.
@@ -227,7 +232,8 @@ pub enum OpenError {
     Locked { directory: PathBuf },
     /// The directory belongs to another broker or cluster.
     #[error(
-        "log directory {directory} belongs to {key} {found}, not {expected}: wrong disk, or wrong configuration"
+        "log directory {directory} belongs to {key} {found}, not {expected}: wrong disk, or wrong \
+         configuration"
     )]
     Mismatch {
         directory: PathBuf,

@@ -33,11 +33,13 @@ pub enum RemovalReason {
         epoch: LeaderEpoch,
         start: Offset,
     },
-    /// A follower that cannot write empties its log: no election needs its records from the leader's `start` on.
+    /// A follower that cannot write empties its log: no election needs its records from the leader's `start`
+    /// on.
     FullFollower {
         start: Offset,
     },
-    /// A confirmed manifest has the records before this offset, and the store has just shown their objects (rules R2, R6).
+    /// A confirmed manifest has the records before this offset, and the store has just shown their objects
+    /// (rules R2, R6).
     Eviction {
         copied_end: Offset,
     },
@@ -58,13 +60,15 @@ pub enum RemovalReason {
     IncompleteWrite {
         recovery_point: Offset,
     },
-    /// The records follow damage, and another replica leads, or only the end of the last copy is missing (rule S9).
+    /// The records follow damage, and another replica leads, or only the end of the last copy is missing
+    /// (rule S9).
     Damage,
     /// etcd has confirmed the record that assigns the partition to other brokers.
     Reassignment {
         record: PartitionEpoch,
     },
-    /// The topic is marked as permanently deleted since this revision. The logs of strays are deleted in this way too.
+    /// The topic is marked as permanently deleted since this revision. The logs of strays are deleted in this
+    /// way too.
     TopicDeleted {
         revision: i64,
     },
@@ -158,7 +162,8 @@ impl fmt::Display for RemovalReason {
             Self::FullFollower { start } => {
                 write!(
                     f,
-                    "the disk is full; the leader's local log begins at {start}, and has the records from there on"
+                    "the disk is full; the leader's local log begins at {start}, and has the records from \
+                     there on"
                 )
             }
             Self::Eviction { copied_end } => write!(f, "the bucket has the records before {copied_end}"),

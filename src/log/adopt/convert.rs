@@ -1,6 +1,7 @@
 //! Finds the segments that have messages of the formats 0 and 1, and converts them batch for batch.
 //!
-//! Such messages have no leader epoch, and replicas need one to compare their logs. They get that of the batch before them, or 0.
+//! Such messages have no leader epoch, and replicas need one to compare their logs. They get that of the
+//! batch before them, or 0.
 
 use std::io;
 use std::ops::Range;
@@ -23,8 +24,8 @@ use crate::segment::scan::{Scan, ScanOptions, continues, map_segment, read_ahead
 const INDEX_INTERVAL_BYTES: u32 = 4096;
 const WRITE_BYTES: usize = 1 << 20;
 
-/// Whether the segment at `base` in the directory `log` has an old message: at its start, before the offset `search_until`, or after its
-/// last index entry. Reads only the headers there.
+/// Whether the segment at `base` in the directory `log` has an old message: at its start, before the offset
+/// `search_until`, or after its last index entry. Reads only the headers there.
 pub(super) fn has_legacy_message(log: &Path, base: i64, search_until: i64) -> io::Result<bool> {
     let file = FileReader::open(&log.join(SegmentFile::Log.name(base)))?;
     Ok(search(&file, 0, search_until)? || search(&file, last_indexed(log, base)?, i64::MAX)?)

@@ -1,8 +1,10 @@
-//! Takes over the logs of a stopped broker, of Apache Kafka or of ketcd, into a new log directory. The old directories stay unchanged: both
-//! use the same segments, through reflinks or hard links ([`ketcd_base::sys::volume::hard_links`]).
+//! Takes over the logs of a stopped broker, of Apache Kafka or of ketcd, into a new log directory. The old
+//! directories stay unchanged: both use the same segments, through reflinks or hard links
+//! ([`ketcd_base::sys::volume::hard_links`]).
 //!
-//! The new directory looks like that of a broker that was stopped cleanly, so its first start opens no log. Each log continues in a new
-//! segment. Segments with the message formats 0 and 1 are converted into new files.
+//! The new directory looks like that of a broker that was stopped cleanly, so its first start opens no log.
+//! Each log continues in a new segment. Segments with the message formats 0 and 1 are converted into new
+//! files.
 
 mod convert;
 mod kafka;

@@ -1,5 +1,5 @@
-//! What a new log directory knows of the old ones: the file `ketcd-adopted`. It shows whether a broker has used them since, and which of
-//! their logs may be deleted.
+//! What a new log directory knows of the old ones: the file `ketcd-adopted`. It shows whether a broker has
+//! used them since, and which of their logs may be deleted.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -17,7 +17,8 @@ use crate::format::file_names::{
 /// In the new directory.
 pub const ADOPTED_FILE: &str = "ketcd-adopted";
 const TITLE: &str = "ketcd-adopted 1";
-/// The `meta.properties` of a directory whose logs are deleted. With a valid one, Kafka would serve empty partitions.
+/// The `meta.properties` of a directory whose logs are deleted. With a valid one, Kafka would serve empty
+/// partitions.
 const REMOVED: &[u8] =
     b"# `ketcd adopt --remove-old` has deleted the logs of this directory.\nversion=removed\n";
 

@@ -62,7 +62,8 @@ pub enum SourceError {
 /// Where old message formats are looked for.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Depth {
-    /// At both ends of each segment, and before the first leader epoch: Kafka forgets all epochs when it appends an old message.
+    /// At both ends of each segment, and before the first leader epoch: Kafka forgets all epochs when it
+    /// appends an old message.
     Quick,
     EveryBatch,
 }
@@ -117,7 +118,8 @@ impl SourceLog {
         offset(self.end.log_end)
     }
 
-    /// The names of its segments that are not converted, and where the valid batches of each end: [`u64::MAX`] for the end of the file.
+    /// The names of its segments that are not converted, and where the valid batches of each end:
+    /// [`u64::MAX`] for the end of the file.
     pub fn segments(&self) -> impl Iterator<Item = (&str, u64)> {
         let torn = self.torn.map(|(base, position)| (SegmentFile::Log.name(base), u64::from(position)));
         let segments = self.files.iter().filter(|name| SegmentFile::Log.base_offset(name).is_some());
@@ -143,8 +145,8 @@ impl SourceLog {
 }
 
 impl SourceDirectory {
-    /// Reads the directory at `path`. Of each log it reads the ends of the segments, all old message formats, and after a crash all records
-    /// since the last sync. Calls `each` after each log.
+    /// Reads the directory at `path`. Of each log it reads the ends of the segments, all old message formats,
+    /// and after a crash all records since the last sync. Calls `each` after each log.
     pub fn read(path: &Path, depth: Depth, mut each: impl FnMut()) -> Result<Self, SourceError> {
         let failed = |source: io::Error| SourceError::Io { path: path.to_owned(), source };
         if !ketcd_base::sys::files::read::is_directory(path) {
@@ -246,7 +248,8 @@ impl Reader<'_> {
         let Tail { end_offset, epoch, torn, .. } = self.tail(&bases, recovery_point, &converted)?;
         if end_offset < recovery_point.max(log_start) {
             return bad(format!(
-                "the log ends at offset {end_offset}, but it had records up to {}: files are damaged or incomplete",
+                "the log ends at offset {end_offset}, but it had records up to {}: files are damaged or \
+                 incomplete",
                 recovery_point.max(log_start) - 1
             ));
         }
@@ -393,7 +396,8 @@ impl Reader<'_> {
                     found.end.offset
                 ));
             }
-            // A broker that was killed may truncate its last segment at its next start, so the file cannot be linked.
+            // A broker that was killed may truncate its last segment at its next start, so the file cannot be
+            // linked.
             tail.is_cut = (found.end.position as usize) < size;
             let is_shareable = self.was_clean && !tail.is_cut;
             tail.torn = (!is_shareable).then_some((base, found.end.position));
@@ -423,7 +427,8 @@ impl Reader<'_> {
         Ok(total)
     }
 
-    /// The largest timestamp of a segment: the last entry of its time index. [`Millis::MIN`] if it is unknown.
+    /// The largest timestamp of a segment: the last entry of its time index. [`Millis::MIN`] if it is
+    /// unknown.
     fn largest_timestamp(&self, base: i64) -> io::Result<Millis> {
         let bytes = self.volume.read(&SegmentFile::TimeIndex.path(self.directory, base))?.unwrap_or_default();
         let last = bytes.chunks_exact(TIME_ENTRY_BYTES).next_back();

@@ -45,7 +45,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// Creates the directory `path` for the broker `node_id`. It must not exist, or have nothing but its lock and [`mark_unfinished`].
+    /// Creates the directory `path` for the broker `node_id`. It must not exist, or have nothing but its lock
+    /// and [`mark_unfinished`].
     pub fn create(path: &Path, node_id: BrokerId, cluster_id: Option<String>) -> io::Result<Self> {
         let volume = Volume::open(path)?;
         let entries = volume.list("")?.unwrap_or_default();
@@ -112,8 +113,8 @@ impl Target {
             .try_for_each(|(conversion, _)| conversion.write(&source.volume, &self.volume, directory))
     }
 
-    /// Writes everything to the disk and makes the directory usable. It proves that the broker lost no data since `incarnation`, which must
-    /// be its last registration in etcd.
+    /// Writes everything to the disk and makes the directory usable. It proves that the broker lost no data
+    /// since `incarnation`, which must be its last registration in etcd.
     pub fn finish(self, incarnation: Uuid) -> io::Result<()> {
         let mut checkpoints = OffsetCheckpoints::default();
         for (kind, offsets) in self.offsets {

@@ -1,10 +1,12 @@
 //! The storage threads: they may wait for disks, so that the data runtimes never do.
 //!
-//! Each kind of work ([`Work`]) has a blocking pool of tokio for itself: a sync that takes a second does not delay reads, and a look-up that
-//! decompresses for a second does not delay appends. A pool starts its threads when it needs them. Its queue holds at most one job per segment
-//! plus one per read or look-up in flight; the server's memory budget limits the requests, and so the queues.
+//! Each kind of work ([`Work`]) has a blocking pool of tokio for itself: a sync that takes a second does not
+//! delay reads, and a look-up that decompresses for a second does not delay appends. A pool starts its
+//! threads when it needs them. Its queue holds at most one job per segment plus one per read or look-up in
+//! flight; the server's memory budget limits the requests, and so the queues.
 //!
-//! Each log directory has its own pools for the work on logs, so that a disk that hangs blocks only its own threads.
+//! Each log directory has its own pools for the work on logs, so that a disk that hangs blocks only its own
+//! threads.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -22,14 +24,16 @@ pub(crate) const SYNC_THREADS: usize = 32;
 pub(crate) enum Work {
     /// Changes of a log, in order: appends that need the disk, and opening.
     Append,
-    /// The same for changes that sync or remove files. A hand-over truncates hundreds of logs at once, and appends must not wait for that.
+    /// The same for changes that sync or remove files. A hand-over truncates hundreds of logs at once, and
+    /// appends must not wait for that.
     Rewrite,
-    /// The same for a log that is not recovered yet. A recovery may take minutes: recovered logs do not wait for it.
+    /// The same for a log that is not recovered yet. A recovery may take minutes: recovered logs do not wait
+    /// for it.
     Recover,
     /// Extending files ahead of time.
     Extend,
-    /// Appends whose batch must be decompressed first. The work of that log continues on this thread in its order; other logs do not
-    /// wait.
+    /// Appends whose batch must be decompressed first. The work of that log continues on this thread in its
+    /// order; other logs do not wait.
     Check,
     /// Reads of pages that are not in memory.
     Read,
@@ -40,7 +44,8 @@ pub(crate) enum Work {
     /// Checks of whole segments, which may take hours.
     Scrub,
     Sync,
-    /// Closing logs, which syncs them. Thousands may wait, and must not delay the syncs for which clients wait.
+    /// Closing logs, which syncs them. Thousands may wait, and must not delay the syncs for which clients
+    /// wait.
     Close,
     /// Writing index entries and points of active segments.
     Index,
@@ -97,7 +102,8 @@ fn start_pool(config: PoolConfig) -> (Work, Arc<Runtime>) {
     (work, Arc::new(pool.expect("a runtime without I/O needs no resources")))
 }
 
-/// A handle to the storage threads. Cheap to clone; the threads end when the last handle is gone and the queues are empty.
+/// A handle to the storage threads. Cheap to clone; the threads end when the last handle is gone and the
+/// queues are empty.
 #[derive(Debug, Clone)]
 pub struct Storage(Arc<Pools>);
 
@@ -110,7 +116,8 @@ struct Pools {
 }
 
 impl Storage {
-    /// Up to `threads` threads for appends, as many for reads, recoveries and checks (at least one), and a few for other work.
+    /// Up to `threads` threads for appends, as many for reads, recoveries and checks (at least one), and a
+    /// few for other work.
     pub fn start(threads: usize) -> Self {
         let threads = threads.max(1);
         Self(Arc::new(Pools {
@@ -204,7 +211,8 @@ impl SingleJob {
     }
 }
 
-/// Waits for the end of a thread, unless it is the calling thread, which happens if it drops the last handle itself.
+/// Waits for the end of a thread, unless it is the calling thread, which happens if it drops the last handle
+/// itself.
 pub(crate) fn join(thread: JoinHandle<()>) {
     if thread.thread().id() != std::thread::current().id() {
         // A panic of the thread is already logged.

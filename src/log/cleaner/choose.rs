@@ -1,4 +1,5 @@
-//! Computes which part of a log may be cleaned, and whether it is due (Kafka's `LogCleanerManager`, `LogToClean`; KIP-58, KIP-354).
+//! Computes which part of a log may be cleaned, and whether it is due (Kafka's `LogCleanerManager`,
+//! `LogToClean`; KIP-58, KIP-354).
 //!
 //! Pure functions.
 
@@ -35,7 +36,8 @@ pub struct LogInfo<'a> {
 pub struct CleaningPlan {
     /// The first offset that was never cleaned.
     pub first_dirty: i64,
-    /// The first offset that must not be cleaned yet. It is the base offset of a segment, unless the disk is full.
+    /// The first offset that must not be cleaned yet. It is the base offset of a segment, unless the disk is
+    /// full.
     pub first_uncleanable: i64,
     /// Bytes before the dirty part.
     pub clean_bytes: u64,
@@ -80,7 +82,8 @@ impl CleaningPlan {
             }
         }
         let limit = limit.max(first_dirty);
-        // A follower with a full disk does not fetch, so its high watermark would never reach the end of the segment.
+        // A follower with a full disk does not fetch, so its high watermark would never reach the end of the
+        // segment.
         let may_split = is_disk_full && limit > first_dirty;
         let first_uncleanable = match from_floor(sealed, limit).first() {
             Some(_) if limit < active_base && may_split => limit,

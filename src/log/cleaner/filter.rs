@@ -1,6 +1,8 @@
-//! Filters one batch during compaction, and encodes the kept records (Kafka's `Cleaner`, `MemoryRecords.filterTo`).
+//! Filters one batch during compaction, and encodes the kept records (Kafka's `Cleaner`,
+//! `MemoryRecords.filterTo`).
 //!
-//! Pure functions on bytes. Offsets never change; a batch keeps its base and last offset, so that its sequences do not change.
+//! Pure functions on bytes. Offsets never change; a batch keeps its base and last offset, so that its
+//! sequences do not change.
 
 use std::collections::HashMap;
 
@@ -35,10 +37,12 @@ pub struct Filter<'a> {
     pub delete_horizon: Millis,
     /// Active producers: the batch with the last sequence of each is kept, if necessary as an empty batch.
     pub producers: &'a HashMap<i64, LastRecord>,
-    /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and later ones do not change.
+    /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and
+    /// later ones do not change.
     pub upper: i64,
     pub transactions: CleanedTransactions,
-    /// Records that should be gone may stay in the log. Tombstones and markers are then kept, and get no delete horizon.
+    /// Records that should be gone may stay in the log. Tombstones and markers are then kept, and get no
+    /// delete horizon.
     pub has_left_records: bool,
     /// No tombstone or marker expires from this offset on, because a follower is copying the log (rule F9).
     pub kept_from: i64,
@@ -79,7 +83,8 @@ impl Filter<'_> {
         } else {
             self.transactions.batch(header)
         };
-        // Markers are removed like tombstones: a fixed time after the last batch of their transaction was removed (KIP-534).
+        // Markers are removed like tombstones: a fixed time after the last batch of their transaction was
+        // removed (KIP-534).
         let discard = discardable && (!is_control || self.expires(header));
 
         // One flag for each record: a list of the records themselves can be ten times as large as the batch.
@@ -137,7 +142,8 @@ impl Filter<'_> {
         true
     }
 
-    /// Whether the batch contains the last sequence of a producer, or the last epoch of a producer that has only a marker.
+    /// Whether the batch contains the last sequence of a producer, or the last epoch of a producer that has
+    /// only a marker.
     fn is_last_of_producer(&self, header: &BatchHeader) -> bool {
         if !header.has_producer_id() {
             return false;
@@ -175,7 +181,8 @@ fn empty(header: &BatchHeader) -> BatchRetention {
     finished(header, &[])
 }
 
-/// Encodes the batch with the records `kept` only. `horizon` becomes its base timestamp, and the records' deltas are relative to it.
+/// Encodes the batch with the records `kept` only. `horizon` becomes its base timestamp, and the records'
+/// deltas are relative to it.
 fn rebuild<'a>(
     header: &BatchHeader,
     kept: impl Iterator<Item = RecordView<'a>>,
@@ -210,7 +217,8 @@ fn rebuild<'a>(
     })
 }
 
-/// Writes a record and adds `shift` to its timestamp delta. Everything else is copied, also repeated header keys.
+/// Writes a record and adds `shift` to its timestamp delta. Everything else is copied, also repeated header
+/// keys.
 fn put_shifted(output: &mut Vec<u8>, record: &RecordView<'_>, shift: i64) -> Option<()> {
     let mut rest = record.raw;
     varint::take_i32(&mut rest)?;

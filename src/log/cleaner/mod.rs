@@ -1,9 +1,10 @@
-//! The log cleaner: compaction keeps the newest record of every key (KIP-58, KIP-354, KIP-534). Kafka's `LogCleaner`.
+//! The log cleaner: compaction keeps the newest record of every key (KIP-58, KIP-354, KIP-534). Kafka's
+//! `LogCleaner`.
 //!
-//! This module decides when a log is cleaned and which records stay, and replaces segments by cleaned ones. Offsets never change. The
-//! active segment and records above the high watermark are not cleaned. The cleaner must not hold a log's writer while it reads or
-//! writes records, so that appends, truncation, retention and closing continue. If its segments no longer exist when it wants to
-//! replace them, it stops.
+//! This module decides when a log is cleaned and which records stay, and replaces segments by cleaned ones.
+//! Offsets never change. The active segment and records above the high watermark are not cleaned. The cleaner
+//! must not hold a log's writer while it reads or writes records, so that appends, truncation, retention and
+//! closing continue. If its segments no longer exist when it wants to replace them, it stops.
 //!
 //! | file | concept |
 //! |---|---|
@@ -16,7 +17,8 @@
 //! | `space` | what changes on a full disk |
 //! | `threads` | the threads, their I/O limit, the choice of the next log |
 //!
-//! Read first: `run`, then `filter`, then `recovery::swap` of the log, which replaces the segments (rule S11).
+//! Read first: `run`, then `filter`, then `recovery::swap` of the log, which replaces the segments
+//! (rule S11).
 
 mod choose;
 pub(super) mod filter;

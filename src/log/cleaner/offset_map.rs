@@ -1,17 +1,18 @@
 //! The newest offset of every key in the dirty part of a log (Kafka's `SkimpyOffsetMap`).
 //!
-//! The map stores 128 bits of a keyed hash instead of the keys. Two different keys in one cleaning have the same hash with a
-//! probability below n² / 2^129: 2^-84 for five million keys, far below that of an undetected disk error. Kafka uses MD5, for which
-//! an attacker can create two keys that collide. This hash is SipHash twice, each with 16 secret random bytes that are new for every
-//! map, so that collisions cannot be created on purpose.
+//! The map stores 128 bits of a keyed hash instead of the keys. Two different keys in one cleaning have the
+//! same hash with a probability below n² / 2^129: 2^-84 for five million keys, far below that of an
+//! undetected disk error. Kafka uses MD5, for which an attacker can create two keys that collide. This hash
+//! is SipHash twice, each with 16 secret random bytes that are new for every map, so that collisions cannot
+//! be created on purpose.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::Hasher;
 
 use ketcd_base::types::random;
 
-/// Bytes of one slot: two halves of the hash, and the offset. The same size as in Kafka, so that `log.cleaner.dedupe.buffer.size` has
-/// the same meaning.
+/// Bytes of one slot: two halves of the hash, and the offset. The same size as in Kafka, so that
+/// `log.cleaner.dedupe.buffer.size` has the same meaning.
 pub const SLOT_BYTES: u64 = 24;
 
 /// One slot; all zeros means free. The offset is stored plus one.
@@ -40,7 +41,8 @@ impl OffsetMap {
     /// Creates a map for `records` records in at most `memory_bytes`, filled up to `load_factor`.
     ///
     /// # Cost
-    /// The system allocates zeroed pages on first access, so few keys need little memory, even if there are many records.
+    /// The system allocates zeroed pages on first access, so few keys need little memory, even if there are
+    /// many records.
     pub fn new(records: u64, memory_bytes: u64, load_factor: f64) -> Self {
         let load_factor = if load_factor.is_finite() { load_factor.clamp(0.01, 0.99) } else { 0.9 };
         let most = (memory_bytes / SLOT_BYTES).max(2);
@@ -62,8 +64,8 @@ impl OffsetMap {
         }
     }
 
-    /// Sets the offset of `key`, which must be above all earlier offsets. Returns false if the map is full and does not contain the
-    /// key.
+    /// Sets the offset of `key`, which must be above all earlier offsets. Returns false if the map is full
+    /// and does not contain the key.
     pub fn put(&mut self, key: &[u8], offset: i64) -> bool {
         let hash = self.hash(key);
         let at = self.find(hash);

@@ -1,5 +1,5 @@
-//! One cleaning of one log: builds the map of the keys in the dirty part, then rewrites every segment up to there, group by group (Kafka's
-//! `Cleaner`).
+//! One cleaning of one log: builds the map of the keys in the dirty part, then rewrites every segment up to
+//! there, group by group (Kafka's `Cleaner`).
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -60,7 +60,8 @@ pub fn clean(
     let run = Run { log, config, control, topic: log.config(), pace: &pace };
     let (end_offset, keys) = match run.clean(plan) {
         Err(bad @ Stopped::Bad { .. }) => {
-            // If the log is being truncated or deleted, missing bytes are no damage: wait for the end of that.
+            // If the log is being truncated or deleted, missing bytes are no damage: wait for the end of
+            // that.
             control.with_log(log, |_, _| ())?;
             return Err(pace.check().err().unwrap_or(bad));
         }
@@ -125,7 +126,8 @@ impl Run<'_> {
         Err(self.disk_full())
     }
 
-    /// A damaged checkpoint that is too high would let tombstones expire, and aborted transactions be forgotten, before their records.
+    /// A damaged checkpoint that is too high would let tombstones expire, and aborted transactions be
+    /// forgotten, before their records.
     fn first_dirty(&self, plan: &CleaningPlan) -> Result<i64, Stopped> {
         let rows = SegmentList::read(&self.log.location())
             .map_err(|error| self.log.log_dir().write_error("cleaning", error))?;
@@ -162,7 +164,8 @@ impl Run<'_> {
         Ok(sealed.iter().take_while(|segment| segment.base_offset() < offset).cloned().collect())
     }
 
-    /// Fills one map with the keys from the offset `from` of the `dirty` part on, and removes the records that they replace.
+    /// Fills one map with the keys from the offset `from` of the `dirty` part on, and removes the records
+    /// that they replace.
     fn pass(&self, dirty: Range<i64>, from: i64) -> Result<Pass, Stopped> {
         let aborted = self.aborted(dirty.start, dirty.end)?;
         let mut sources = self.sealed_before(dirty.end)?;
@@ -199,7 +202,8 @@ impl Run<'_> {
             removed_end: None,
         };
         let replaced = if self.log.log_dir().is_full() { DeleteWhen::Now } else { DeleteWhen::Later };
-        // The loop owns the segments: the disk gets the space of a replaced one back only when its map is dropped.
+        // The loop owns the segments: the disk gets the space of a replaced one back only when its map is
+        // dropped.
         for group in self.groups(sources) {
             filter.kept_from = self.log.lock_expiry().kept_from(self.log.log_dir().clock.elapsed());
             let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
@@ -214,7 +218,8 @@ impl Run<'_> {
         Ok(Pass { end_offset, keys: map.len(), is_complete: !filter.has_left_records })
     }
 
-    /// Cleans one segment on a disk that is short of space. It is read twice: first to learn how much of it is kept.
+    /// Cleans one segment on a disk that is short of space. It is read twice: first to learn how much of it
+    /// is kept.
     fn clean_if_it_fits(
         &self,
         segment: Arc<Segment>,
@@ -255,7 +260,8 @@ impl Run<'_> {
         Ok(aborted)
     }
 
-    /// Maps each key from `first_dirty` on to its newest offset, for as many records as fit into memory (`buildOffsetMap`).
+    /// Maps each key from `first_dirty` on to its newest offset, for as many records as fit into memory
+    /// (`buildOffsetMap`).
     fn map(
         &self,
         sources: &[Arc<Segment>],
@@ -291,7 +297,8 @@ impl Run<'_> {
                             && let Some(key) = record.key
                             && !map.put(key, offset)
                         {
-                            // One batch can have more keys than the map holds: the next cleaning begins within it.
+                            // One batch can have more keys than the map holds: the next cleaning begins
+                            // within it.
                             map.advance_to(offset - 1);
                             has_ended = true;
                             return Ok(false);
@@ -343,7 +350,8 @@ impl Run<'_> {
         groups
     }
 
-    /// Writes the kept records of a group into one segment, which replaces the group. `newest`: the last segment with records in the map.
+    /// Writes the kept records of a group into one segment, which replaces the group. `newest`: the last
+    /// segment with records in the map.
     fn clean_group(
         &self,
         group: &[Arc<Segment>],

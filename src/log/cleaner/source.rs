@@ -118,7 +118,8 @@ impl Source {
         Ok(Self { segment: Arc::clone(segment), map, end_position })
     }
 
-    /// Calls `each` with every batch in order, until it returns false. Checks them, so that damaged data never gets a valid CRC or row.
+    /// Calls `each` with every batch in order, until it returns false. Checks them, so that damaged data
+    /// never gets a valid CRC or row.
     pub fn batches(
         &self,
         pace: &IoThrottle<'_>,

@@ -28,7 +28,8 @@ pub struct Target {
 }
 
 impl Target {
-    /// Creates an empty segment. The caller must hold the log's writer, so that the directory belongs to this log.
+    /// Creates an empty segment. The caller must hold the log's writer, so that the directory belongs to this
+    /// log.
     pub fn create(log: &Log, base_offset: i64, buffer_bytes: usize) -> Result<Self, Unusable> {
         let path = format!("{}{CLEANED_SUFFIX}", SegmentFile::Log.path(&log.directory(), base_offset));
         let open = || {

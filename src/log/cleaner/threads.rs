@@ -1,4 +1,5 @@
-//! The cleaner's threads: each picks the log that needs cleaning most, cleans it, and pauses if there is none (Kafka's `LogCleaner`).
+//! The cleaner's threads: each picks the log that needs cleaning most, cleans it, and pauses if there is none
+//! (Kafka's `LogCleaner`).
 
 use std::collections::{HashMap, HashSet};
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -51,14 +52,15 @@ pub struct Control {
     busy: Mutex<HashSet<TopicPartition>>,
     /// Logs that cannot be cleaned, and the segment that prevents it. Bound: logs that exist.
     uncleanable: Mutex<HashMap<(TopicPartition, TopicId), Weak<Segment>>>,
-    /// When to try logs again whose cleaning failed, e.g. because the disk was full, on [`ketcd_base::types::Clock::elapsed_ms`]. Bound: logs that
-    /// exist.
+    /// When to try logs again whose cleaning failed, e.g. because the disk was full, on
+    /// [`ketcd_base::types::Clock::elapsed_ms`]. Bound: logs that exist.
     postponed: Mutex<HashMap<TopicPartition, (Weak<Log>, Millis)>>,
     /// Plans for logs that were closed since. Bound: logs that exist.
     last_checks: Mutex<HashMap<TopicPartition, LastCheck>>,
 }
 
-/// The inputs of the plan for a closed log: while they are the same, opening the log would give the same plan.
+/// The inputs of the plan for a closed log: while they are the same, opening the log would give the same
+/// plan.
 #[derive(Debug, Clone)]
 struct LastCheck {
     topic: Arc<TopicConfig>,
@@ -158,7 +160,8 @@ impl Control {
         self.stop.is_set()
     }
 
-    /// Runs `work` on the log's queue with its writer and waits for the result. Returns [`Stopped::Aborted`] if the cleaner stops first.
+    /// Runs `work` on the log's queue with its writer and waits for the result. Returns [`Stopped::Aborted`]
+    /// if the cleaner stops first.
     pub fn with_log<T: Send + 'static>(
         &self,
         log: &Arc<Log>,
@@ -237,7 +240,8 @@ impl Control {
         (config.cleanup_compact && job.plan.is_due(&config)).then_some(job)
     }
 
-    /// Rolls the active segment of a log on a full disk. It may be what has filled the disk, and no append will roll it.
+    /// Rolls the active segment of a log on a full disk. It may be what has filled the disk, and no append
+    /// will roll it.
     fn roll_large_segment(&self, log: &Arc<Log>) {
         if log.active_bytes().is_none_or(|bytes| bytes < ROLLED_BYTES_MIN) {
             return;
@@ -245,7 +249,9 @@ impl Control {
         // Without preallocation, the new segment needs a few pages of the reserve.
         let topic = TopicConfig { preallocate: false, ..TopicConfig::clone(&log.config()) };
         if let Ok(Err(error)) = self.with_log(log, move |log, state| log.writer(state)?.roll(log, &topic)) {
-            warn!(partition = %log.partition(), %error, "the active segment cannot be rolled for the cleaner");
+            warn!(
+                partition = %log.partition(), %error, "the active segment cannot be rolled for the cleaner"
+            );
         }
     }
 
@@ -288,8 +294,8 @@ impl Control {
         self.postponed.lock().insert(log.partition().clone(), (Arc::downgrade(log), until));
     }
 
-    /// Skips the log until the segment at `base` is replaced. Checks the segment: damaged records are reported, and then replaced from
-    /// another replica.
+    /// Skips the log until the segment at `base` is replaced. Checks the segment: damaged records are
+    /// reported, and then replaced from another replica.
     fn skip(&self, log: &Arc<Log>, base: i64) {
         let segments = log.segments().unwrap_or_default();
         let Some(bad) = segments.iter().find(|segment| segment.base_offset() == base) else {
@@ -337,7 +343,10 @@ impl Control {
         let plan = CleaningPlan::of(info, &topic, now);
         if plan.resets_checkpoint {
             if !topic.cleanup_delete || checkpoint > Some(log_end) {
-                warn!(partition = %log.partition(), checkpoint, first_dirty, "cleaner checkpoint is outside the log and is reset");
+                warn!(
+                    partition = %log.partition(), checkpoint, first_dirty,
+                    "cleaner checkpoint is outside the log and is reset"
+                );
             }
             log.store_offset(Checkpoint::Cleaner, offset(first_dirty)).ok()?;
         }
@@ -349,7 +358,13 @@ impl Control {
     fn clean(&self, job: &Job) -> Result<Cleaned, String> {
         let Job { log, plan, .. } = job;
         let config = self.config.load_full();
-        debug!(partition = %log.partition(), first_dirty = plan.first_dirty, to = plan.first_uncleanable, ratio = plan.ratio(), "cleaning");
+        debug!(
+            partition = %log.partition(),
+            first_dirty = plan.first_dirty,
+            to = plan.first_uncleanable,
+            ratio = plan.ratio(),
+            "cleaning"
+        );
         let result = catch_unwind(AssertUnwindSafe(|| run::clean(log, plan, &config, self)));
         let stopped = match result {
             Ok(Ok(cleaned)) => {
@@ -358,7 +373,10 @@ impl Control {
                 events::CLEANER_READ_BYTES.add(*bytes_read as f64);
                 events::CLEANER_WRITTEN_BYTES.add(*bytes_written as f64);
                 events::CLEANER_LAST_RUN_SECONDS.set(elapsed.as_secs_f64());
-                info!(partition = %log.partition(), end_offset, keys, bytes_read, bytes_written, ?elapsed, "log cleaned");
+                info!(
+                    partition = %log.partition(), end_offset, keys, bytes_read, bytes_written, ?elapsed,
+                    "log cleaned"
+                );
                 return Ok(cleaned);
             }
             Ok(Err(stopped)) => stopped,
@@ -375,7 +393,10 @@ impl Control {
             Stopped::Bad { segment, .. } => {
                 self.skip(log, *segment);
                 events::CLEANER_FAILED_RUNS.count();
-                error!(partition = %log.partition(), error = %stopped, "log cannot be cleaned and is skipped until this segment is replaced");
+                error!(
+                    partition = %log.partition(), error = %stopped,
+                    "log cannot be cleaned and is skipped until this segment is replaced"
+                );
             }
             Stopped::Unusable(_) => {
                 events::CLEANER_FAILED_RUNS.count();
@@ -392,7 +413,8 @@ fn may_have(log: &Log, segment: &Weak<Segment>) -> bool {
     log.segments().is_none_or(|all| all.iter().any(|one| std::ptr::eq(segment.as_ptr(), Arc::as_ptr(one))))
 }
 
-/// The facts about a segment that the choice needs. Reads files only if the configuration has compaction lags.
+/// The facts about a segment that the choice needs. Reads files only if the configuration has compaction
+/// lags.
 fn segment_info(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &TopicConfig) -> SegmentInfo {
     let is_dirty = segment.end_offset() > first_dirty && segment.size_bytes() > 0;
     let needs_largest = is_dirty && topic.min_compaction_lag_ms > 0;

@@ -24,7 +24,8 @@ impl CleanedTransactions {
         Self { aborted: aborted.iter().copied().collect(), ..Self::default() }
     }
 
-    /// Adds a data batch. Returns true if it belongs to an aborted transaction, so that its records can be removed.
+    /// Adds a data batch. Returns true if it belongs to an aborted transaction, so that its records can be
+    /// removed.
     pub fn batch(&mut self, header: &BatchHeader) -> bool {
         self.begin_up_to(header.last_offset());
         if !header.is_transactional() {
@@ -38,8 +39,8 @@ impl CleanedTransactions {
         false
     }
 
-    /// Adds a control batch; `marker` is `None` if its record was removed. Returns true if no batch of its transaction is left: the
-    /// marker can then be removed after its delete horizon.
+    /// Adds a control batch; `marker` is `None` if its record was removed. Returns true if no batch of its
+    /// transaction is left: the marker can then be removed after its delete horizon.
     pub fn marker(&mut self, header: &BatchHeader, marker: Option<Marker>) -> bool {
         self.begin_up_to(header.last_offset());
         match marker {

@@ -1,7 +1,9 @@
-//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, dropping maps, expiring checks and producers, the canary file.
+//! Periodic work: retention, checkpoints, timed syncs, closing idle logs, dropping maps, expiring checks and
+//! producers, the canary file.
 //!
-//! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due; work on a log goes through the log's
-//! queue. One more thread verifies segments, and one detects disks that hang.
+//! Each directory has a thread, so that a disk that hangs stops only its own work. It decides what is due;
+//! work on a log goes through the log's queue. One more thread verifies segments, and one detects disks that
+//! hang.
 
 use std::sync::atomic::Ordering;
 use std::sync::{Arc, Weak};
@@ -27,15 +29,17 @@ use crate::segment::Segment;
 
 /// Interval of the rounds.
 pub(super) const ROUND: Duration = Duration::from_secs(1);
-/// Kafka's checkpoints can only be written whole. To limit that cost, those that may lag are delayed by one round per this many lines.
+/// Kafka's checkpoints can only be written whole. To limit that cost, those that may lag are delayed by one
+/// round per this many lines.
 const LINES_PER_ROUND: usize = 5_000;
-/// Housekeeping checks that a log still has its active file until this number of seconds after its last append or read.
+/// Housekeeping checks that a log still has its active file until this number of seconds after its last
+/// append or read.
 const IN_USE_S: u64 = 2;
-/// After this many rounds, the files for `sendfile` are closed, and maps are dropped. Otherwise everything that consumers ever read would count
-/// as memory of this process, and keep its page tables.
+/// After this many rounds, the files for `sendfile` are closed, and maps are dropped. Otherwise everything
+/// that consumers ever read would count as memory of this process, and keep its page tables.
 const UNMAP_ROUNDS: u64 = 10;
-/// Batches that were checked or appended are trusted for this time, the latter for up to twice as long. Readers that follow each other
-/// closely share a check.
+/// Batches that were checked or appended are trusted for this time, the latter for up to twice as long.
+/// Readers that follow each other closely share a check.
 const CHECKS_LAST: Duration = Duration::from_secs(60);
 
 /// The checkpoints that [`checkpoint`] writes.
@@ -98,7 +102,8 @@ pub(crate) struct HousekeepingState {
     confirmation: Option<Confirmation>,
     /// Next check for expired producers, on [`ketcd_base::types::Clock::elapsed_ms`].
     next_expiry: Millis,
-    /// Next write of the high watermarks, on [`ketcd_base::types::Clock::elapsed`]. Checked once per round: at most a second late.
+    /// Next write of the high watermarks, on [`ketcd_base::types::Clock::elapsed`]. Checked once per round:
+    /// at most a second late.
     next_high_watermarks: Duration,
     /// The same for the recovery points.
     next_recovery_points: Duration,
@@ -142,7 +147,8 @@ impl HousekeepingState {
             }
         }
 
-        // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered logs.
+        // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered
+        // logs.
         shared.settle(log_dir);
         self.pass_moved_logs_on(&shared.registry, log_dir);
         self.active.extend(shared.registry.take_activated(log_dir));
@@ -237,7 +243,8 @@ fn pause_after(lines: usize) -> Duration {
     ROUND.saturating_mul(u32::try_from(lines / LINES_PER_ROUND).unwrap_or(u32::MAX))
 }
 
-/// Whether housekeeping must check the log again, even if it does not change until then. See [`Log::activate`].
+/// Whether housekeeping must check the log again, even if it does not change until then. See
+/// [`Log::activate`].
 fn stays_active(log: &Arc<Log>) -> bool {
     log.stays_active(|| {
         let log_dir = log.log_dir();
@@ -262,7 +269,8 @@ fn for_each_segment(logs: &[Arc<Log>], call: fn(&Segment)) {
     }
 }
 
-/// Checks that a log in use still has its file, syncs it when its flush interval is over, and closes it when it is idle.
+/// Checks that a log in use still has its file, syncs it when its flush interval is over, and closes it when
+/// it is idle.
 fn maintain(log: &Arc<Log>) {
     let Some(segments) = log.segments() else { return };
     if let Some(active) = segments.last() {
@@ -271,7 +279,8 @@ fn maintain(log: &Arc<Log>) {
 
     let idle_s = log.log_dir().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
     if idle_s <= IN_USE_S && !log.has_failed() {
-        // The log records the failure. If a concurrent rename caused it, it ends when the log repeats the check in its queue.
+        // The log records the failure. If a concurrent rename caused it, it ends when the log repeats the
+        // check in its queue.
         let _ = log.check_active_file();
     }
     let is_synced = log.recovery_point() >= log.log_end_offset();
@@ -280,7 +289,8 @@ fn maintain(log: &Arc<Log>) {
         log.sync_soon();
     }
     let idle_close_s = u64::try_from(log.log_dir().options.idle_close_ms).unwrap_or(u64::MAX) / 1000;
-    // Closing the segments would drop the list of their damaged records. A log that cannot be written may not open again.
+    // Closing the segments would drop the list of their damaged records. A log that cannot be written may not
+    // open again.
     if idle_s >= idle_close_s && log.holes().is_empty() && !log.has_failed() {
         // Runs on the log's queue; the next use opens the log again.
         drop(log.close_files());
@@ -302,9 +312,9 @@ fn expire_producers(logs: &[Arc<Log>], now: Millis) {
     }
 }
 
-/// Writes the log start offsets of a directory, and the other checkpoints that are `due`, if they are out of date.
-/// Returns whether deleted files may be removed: until the new log start
-/// offsets are on the disk, a start needs the files to know that they were deleted. Only a full disk does not wait.
+/// Writes the log start offsets of a directory, and the other checkpoints that are `due`, if they are out of
+/// date. Returns whether deleted files may be removed: until the new log start offsets are on the disk, a
+/// start needs the files to know that they were deleted. Only a full disk does not wait.
 pub(crate) fn checkpoint<'a>(
     log_dir: &LogDir,
     logs: impl Iterator<Item = &'a Arc<Log>> + Clone,
@@ -329,7 +339,10 @@ pub(crate) fn checkpoint<'a>(
             offsets.extend(here.map(|log| (log.partition().clone(), offset_for(kind, log))));
         });
         if let Err(error) = &stored {
-            warn!(directory = %log_dir.path().display(), file = kind.file(), %error, "checkpoint cannot be written");
+            warn!(
+                directory = %log_dir.path().display(), file = kind.file(), %error,
+                "checkpoint cannot be written"
+            );
         }
         matches!(stored, Ok(()) | Err(Unusable::DiskFull { .. }))
     };
@@ -341,7 +354,10 @@ pub(crate) fn checkpoint<'a>(
     if log_dir.is_settled.load(Ordering::Acquire)
         && let Err(error) = log_dir.write_checkpoints(|all| all.certify_log_starts(&log_dir.volume))
     {
-        debug!(directory = %log_dir.path().display(), %error, "checksum of the log start offsets cannot be written");
+        debug!(
+            directory = %log_dir.path().display(), %error,
+            "checksum of the log start offsets cannot be written"
+        );
     }
     if due.contains(&Checkpoint::HighWatermark) {
         fill(Checkpoint::HighWatermark);

@@ -79,7 +79,8 @@ pub(super) struct LogDirsInner {
     pub is_proven: AtomicBool,
     /// Identifies this process in the registration and in the run markers.
     incarnation_id: Uuid,
-    /// Incarnations of this broker since which these directories have lost no data. Locked while the run markers are written.
+    /// Incarnations of this broker since which these directories have lost no data. Locked while the run
+    /// markers are written.
     pub intact_incarnations: Mutex<Vec<Uuid>>,
     /// Notified when the health of a directory or a log changes.
     pub health_changed: Notify,
@@ -114,8 +115,8 @@ pub struct DirectoryInfo {
 }
 
 impl LogDirs {
-    /// Locks and reads the directories, and starts the housekeeping threads. A directory with an I/O error is skipped if
-    /// another one works. A directory that is in use or belongs to another broker is an error.
+    /// Locks and reads the directories, and starts the housekeeping threads. A directory with an I/O error is
+    /// skipped if another one works. A directory that is in use or belongs to another broker is an error.
     ///
     /// After a clean stop this reads one file per directory, not one per log. Blocks on the disk.
     pub fn open(mut options: LogDirsOptions) -> Result<Self, OpenError> {
@@ -125,8 +126,8 @@ impl LogDirs {
         let most = open_logs_max(limits, logs.sealed_segments_open_max.saturating_mul(directories));
         logs.open_logs_max = logs.open_logs_max.min((most / directories).max(1));
         let mut opened = Opened::default();
-        // ORDER: all directories are locked and checked before one is changed: if one of them belongs to another process or broker, the last
-        // clean stop still counts.
+        // ORDER: all directories are locked and checked before one is changed: if one of them belongs to
+        // another process or broker, the last clean stop still counts.
         let mut locked = Vec::new();
         for path in &options.dirs {
             locked.extend(opened.usable(Locked::new(path, &options))?);
@@ -152,7 +153,8 @@ impl LogDirs {
         if lacks_directory {
             warn!(
                 missing = opened.last_directories.len(),
-                "log directories of the last run are missing: their replicas are copied from other brokers; those without another replica begin empty"
+                "log directories of the last run are missing: their replicas are copied from other brokers; \
+                 those without another replica begin empty"
             );
         } else {
             directories.extend(opened.last_directories);
@@ -214,19 +216,22 @@ impl LogDirs {
         self.shared.incarnation_id
     }
 
-    /// Earlier incarnations of this broker since which these directories have lost no data. If the last registered incarnation is
-    /// missing, the directories are older than that registration: a restored snapshot, or a copy of disks that stayed in use.
+    /// Earlier incarnations of this broker since which these directories have lost no data. If the last
+    /// registered incarnation is missing, the directories are older than that registration: a restored
+    /// snapshot, or a copy of disks that stayed in use.
     pub fn intact_incarnations(&self) -> Vec<Uuid> {
         let intact_incarnations = self.shared.intact_incarnations.lock();
         intact_incarnations.iter().filter(|id| **id != self.shared.incarnation_id).copied().collect()
     }
 
-    /// To be called after the broker has registered with [`LogDirs::data_may_be_lost`]: writes the run markers that the next start needs.
+    /// To be called after the broker has registered with [`LogDirs::data_may_be_lost`]: writes the run
+    /// markers that the next start needs.
     pub fn registered(&self) -> Result<(), OpenError> {
         self.write_run_markers(vec![self.incarnation_id()])
     }
 
-    /// Writes to every directory that no data was lost since any of `incarnations`. Does nothing after an I/O error.
+    /// Writes to every directory that no data was lost since any of `incarnations`. Does nothing after an I/O
+    /// error.
     fn write_run_markers(&self, incarnations: Vec<Uuid>) -> Result<(), OpenError> {
         let mut intact_incarnations = self.shared.intact_incarnations.lock();
         if self.shared.log_dirs.iter().any(|log_dir| log_dir.failure().is_some()) {
@@ -242,8 +247,8 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Sets the callback that runs after an I/O error is in the run marker: the next registration must report that data may be lost.
-    /// Only the first call has an effect.
+    /// Sets the callback that runs after an I/O error is in the run marker: the next registration must report
+    /// that data may be lost. Only the first call has an effect.
     pub fn when_failed(&self, notify: impl Fn() + Send + Sync + 'static) {
         self.shared.failure_listener.set(Box::new(notify));
     }
@@ -258,12 +263,14 @@ impl LogDirs {
         self.shared.log_dirs.iter().any(|log_dir| log_dir.check().is_err())
     }
 
-    /// Whether a configured directory could not be opened at the start, so that nothing is known about the logs in it.
+    /// Whether a configured directory could not be opened at the start, so that nothing is known about the
+    /// logs in it.
     pub fn has_unopened_directory(&self) -> bool {
         !self.shared.broken.is_empty()
     }
 
-    /// Ids of the directories that take no records: they failed, hang or are about to, are full, or cannot be written.
+    /// Ids of the directories that take no records: they failed, hang or are about to, are full, or cannot be
+    /// written.
     pub fn offline(&self) -> Vec<Uuid> {
         let is_offline =
             |log_dir: &&Arc<LogDir>| !log_dir.takes_records() || log_dir.responsiveness.is_near_limit();
@@ -275,7 +282,8 @@ impl LogDirs {
         self.shared.log_dirs.iter().any(|log_dir| log_dir.responsiveness.may_have_blocked_threads())
     }
 
-    /// Sets the paths of the directories that get no new logs; `*` alone means all (`cordoned.log.dirs`, KIP-1066).
+    /// Sets the paths of the directories that get no new logs; `*` alone means all (`cordoned.log.dirs`,
+    /// KIP-1066).
     pub fn cordon(&self, directories: &[String]) {
         let all = directories == ["*"];
         for log_dir in &self.shared.log_dirs {
@@ -300,8 +308,8 @@ impl LogDirs {
         self.shared.was_clean
     }
 
-    /// Whether acknowledged records may be lost: a directory is new or missing, the machine restarted without a clean stop of
-    /// the broker, or there was an I/O error.
+    /// Whether acknowledged records may be lost: a directory is new or missing, the machine restarted without
+    /// a clean stop of the broker, or there was an I/O error.
     pub fn data_may_be_lost(&self) -> bool {
         self.shared.data_may_be_lost
     }
@@ -330,9 +338,9 @@ impl LogDirs {
         open.chain(broken).collect()
     }
 
-    /// The log of a partition: the one on the disk, or a new one in the directory with the fewest logs. Cheap: after a clean stop, and
-    /// for a new log, no file is opened before the first use. A log of another topic id is renamed to a stray first; the new log waits
-    /// for the rename.
+    /// The log of a partition: the one on the disk, or a new one in the directory with the fewest logs.
+    /// Cheap: after a clean stop, and for a new log, no file is opened before the first use. A log of another
+    /// topic id is renamed to a stray first; the new log waits for the rename.
     ///
     /// Errors: [`OpenError::AlreadyOpen`]; [`OpenError::Io`] if a stray cannot be renamed back.
     pub fn open_log(
@@ -385,8 +393,9 @@ impl LogDirs {
         Ok(log)
     }
 
-    /// Creates the directory of a new log immediately, as Kafka does, if there are several log directories: if one is missing at a later
-    /// start, the others show which logs were in it. With one directory, the first use of the log creates it.
+    /// Creates the directory of a new log immediately, as Kafka does, if there are several log directories:
+    /// if one is missing at a later start, the others show which logs were in it. With one directory, the
+    /// first use of the log creates it.
     pub fn create_directory_of(&self, log: &Arc<Log>) {
         let has_several = self.shared.log_dirs.len() + self.shared.broken.len() > 1;
         if has_several && log.is_new() {
@@ -395,14 +404,15 @@ impl LogDirs {
         }
     }
 
-    /// Marks the log of a partition that existed before the start as [`EndMissing`](super::Unusable::EndMissing), if its files were in a
-    /// directory that was replaced or removed. Returns whether they were.
+    /// Marks the log of a partition that existed before the start as
+    /// [`EndMissing`](super::Unusable::EndMissing), if its files were in a directory that was replaced or
+    /// removed. Returns whether they were.
     pub fn misses_files(&self, log: &Log) -> bool {
         (log.log_dir().lost.logs || self.shared.lacks_directory) && log.misses_files()
     }
 
-    /// The directory that may have the log of a partition that existed before the start: it could not be opened, and no other directory has
-    /// the log.
+    /// The directory that may have the log of a partition that existed before the start: it could not be
+    /// opened, and no other directory has the log.
     pub fn in_offline_dir(&self, partition: &TopicPartition) -> Option<&Path> {
         let (broken, _) = self.shared.broken.first()?;
         let is_here = self.shared.logs.lock().contains_key(partition)
@@ -411,7 +421,8 @@ impl LogDirs {
         (!is_here).then_some(broken)
     }
 
-    /// To be called when the logs of all topics that existed at the start are open. Logs that are opened later are new.
+    /// To be called when the logs of all topics that existed at the start are open. Logs that are opened
+    /// later are new.
     pub fn finish_loading(&self) {
         let is_new = |log_dir: &&Arc<LogDir>| !log_dir.has_opened_all.swap(true, Ordering::AcqRel);
         if self.shared.log_dirs.iter().filter(is_new).count() == 0 {
@@ -430,7 +441,8 @@ impl LogDirs {
     }
 
     fn least_loaded(&self) -> Result<Arc<LogDir>, OpenError> {
-        // If no directory takes records, the log fails at its first use. Another broker can then lead the partition.
+        // If no directory takes records, the log fails at its first use. Another broker can then lead the
+        // partition.
         let any = self.shared.log_dirs.iter().any(|log_dir| log_dir.takes_records());
         let usable = self.shared.log_dirs.iter().filter(|log_dir| log_dir.takes_records() || !any);
         let reason = || self.shared.log_dirs.iter().find_map(|log_dir| log_dir.failure()).unwrap_or_default();
@@ -447,12 +459,14 @@ impl LogDirs {
         names.collect::<BTreeSet<_>>().iter().filter_map(|name| self.log(name)?.failing()).collect()
     }
 
-    /// Whether a call on one of the directories has been pending for some time: another one would probably wait too.
+    /// Whether a call on one of the directories has been pending for some time: another one would probably
+    /// wait too.
     pub fn is_any_slow(&self) -> bool {
         self.shared.log_dirs.iter().any(|log_dir| log_dir.responsiveness.is_slow())
     }
 
-    /// Waits until a disk begins to hang. Threads that wrote to it before that was noticed are blocked. Only one task may wait.
+    /// Waits until a disk begins to hang. Threads that wrote to it before that was noticed are blocked. Only
+    /// one task may wait.
     pub async fn hang_began(&self) {
         self.shared.hang_began.notified().await;
     }
@@ -462,7 +476,8 @@ impl LogDirs {
         self.shared.logs.lock().get(partition).cloned()
     }
 
-    /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping threads run one each second.
+    /// Runs one round of housekeeping with all work that may be due, for tests and tools. The housekeeping
+    /// threads run one each second.
     pub fn housekeep(&self) {
         let all = || self.shared.log_dirs.iter().zip(&self.shared.rounds);
         all().for_each(|(log_dir, rounds)| rounds.lock().pass_moved_logs_on(&self.shared.registry, log_dir));
@@ -479,7 +494,8 @@ impl LogDirs {
         self.describe(move || here.directories())
     }
 
-    /// As [`LogDirs::on_storage_thread`], but does not wait for removals while a disk is slow: they may hang. `read` must not use that disk.
+    /// As [`LogDirs::on_storage_thread`], but does not wait for removals while a disk is slow: they may hang.
+    /// `read` must not use that disk.
     pub fn describe<T: Default + Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,
@@ -488,8 +504,8 @@ impl LogDirs {
         self.shared.storage.call(work, read).map(Option::unwrap_or_default)
     }
 
-    /// Runs `read` on a storage thread. Returns the default value if it panics. Removals wait meanwhile, so that `read`
-    /// finds a log that is being renamed under its old name or its new one.
+    /// Runs `read` on a storage thread. Returns the default value if it panics. Removals wait meanwhile, so
+    /// that `read` finds a log that is being renamed under its old name or its new one.
     pub fn on_storage_thread<T: Default + Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,

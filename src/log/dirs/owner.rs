@@ -12,8 +12,8 @@ use crate::format::file_names::META_PROPERTIES;
 use crate::log_dir::identity;
 
 impl LogDirs {
-    /// The broker id in the first `meta.properties` that exists: this keeps an automatic `node.id` across restarts. [`LogDirs::open`]
-    /// reports unreadable directories.
+    /// The broker id in the first `meta.properties` that exists: this keeps an automatic `node.id` across
+    /// restarts. [`LogDirs::open`] reports unreadable directories.
     pub fn node_id_on_disk(dirs: &[PathBuf]) -> Result<Option<BrokerId>, OpenError> {
         for directory in dirs {
             if let Some(meta) = meta_in(directory)? {
@@ -23,7 +23,8 @@ impl LogDirs {
         Ok(None)
     }
 
-    /// Returns an error if a directory belongs to a pod of another name. Call it before [`LogDirs::open`], which changes files.
+    /// Returns an error if a directory belongs to a pod of another name. Call it before [`LogDirs::open`],
+    /// which changes files.
     pub fn check_pod(dirs: &[PathBuf], pod: &str) -> Result<(), OpenError> {
         for directory in dirs {
             let owner = meta_in(directory)?.and_then(|meta| meta.pod);

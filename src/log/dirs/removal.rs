@@ -1,10 +1,12 @@
 //! Deletes logs. A new log of the same partition waits until the directory name is free.
 //!
-//! The steps of a deletion: finish the pending requests and close the files, rename the directory, remove the partition from the
-//! checkpoints. Logs that are deleted at the same time share the directory syncs and checkpoint writes. A log that is opened under the
-//! same name meanwhile queues its requests until the name is free.
+//! The steps of a deletion: finish the pending requests and close the files, rename the directory, remove the
+//! partition from the checkpoints. Logs that are deleted at the same time share the directory syncs and
+//! checkpoint writes. A log that is opened under the same name meanwhile queues its requests until the name
+//! is free.
 //!
-//! If a new topic needs the name of a log whose topic was not deleted, that log is kept as a stray, as in Apache Kafka.
+//! If a new topic needs the name of a log whose topic was not deleted, that log is kept as a stray, as in
+//! Apache Kafka.
 
 use std::collections::HashMap;
 use std::sync::Arc;
@@ -21,8 +23,9 @@ use crate::partition_log::Log;
 use crate::removal_reason::{RemovalReason, UNKNOWN_END};
 
 impl LogDirs {
-    /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers keep their data. A
-    /// new log can be opened under the same name immediately. Completes when the removal is on the disk.
+    /// Deletes a partition's log: its directory is renamed and removed after `file.delete.delay.ms`; readers
+    /// keep their data. A new log can be opened under the same name immediately. Completes when the removal
+    /// is on the disk.
     ///
     /// If its records are older than `missed_election`, they are set aside instead (rule F3).
     pub fn delete_log(

@@ -1,7 +1,8 @@
-//! Rereads all segments regularly, so that damage is found while other replicas still have the records (`log.scrub.*`).
+//! Rereads all segments regularly, so that damage is found while other replicas still have the records
+//! (`log.scrub.*`).
 //!
-//! One thread checks one log after the other, at most at the configured rate. A file stores the progress, so that a pass continues after a
-//! restart.
+//! One thread checks one log after the other, at most at the configured rate. A file stores the progress, so
+//! that a pass continues after a restart.
 
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -90,7 +91,8 @@ fn logs_after(shared: &LogDirsInner, after: Option<&str>) -> Vec<Weak<Log>> {
     later.into_iter().map(|(_, log)| Arc::downgrade(log)).collect()
 }
 
-/// Checks the segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker stops.
+/// Checks the segments of a log. `moved` waits as long as the rate requires. Returns `false` if the broker
+/// stops.
 pub(crate) fn scrub(log: &Arc<Log>, stop: &Stop, moved: &mut impl FnMut(u32) -> bool) -> bool {
     if matches!(log.open_and_wait(stop), Some(Ok(())))
         && let Err(error) = log.scrub(0..i64::MAX, moved)

@@ -43,7 +43,8 @@ pub(crate) struct Opened {
     pub last_directories: BTreeSet<Uuid>,
     /// Moves of logs that a crash interrupted.
     pub moves: Interrupted,
-    /// Incarnations of this broker since which no directory has lost data; `None` before the first directory is read.
+    /// Incarnations of this broker since which no directory has lost data; `None` before the first directory
+    /// is read.
     pub intact_incarnations: Option<Vec<Uuid>>,
 }
 
@@ -58,7 +59,8 @@ pub(crate) struct Locked {
 impl Locked {
     /// Locks a directory and checks which broker and cluster it belongs to.
     ///
-    /// Errors: [`OpenError::Io`] if the disk fails. Any other error means that this broker must not use the directory.
+    /// Errors: [`OpenError::Io`] if the disk fails. Any other error means that this broker must not use the
+    /// directory.
     pub fn new(path: &Path, options: &LogDirsOptions) -> Result<Self, OpenError> {
         let failed = |source| OpenError::Io { path: path.to_owned(), source };
         let volume = Volume::open(path).map_err(failed)?;
@@ -96,7 +98,8 @@ impl Opened {
         let clean = ends.is_some();
         let last_run = identity::last_run(&volume, options.node_id);
         if last_run.was_earlier_version && OffsetCheckpoints::forget_sums(&volume).map_err(failed)? {
-            // The earlier version preserved the open transactions of the run before it, but did not store them with the log ends.
+            // The earlier version preserved the open transactions of the run before it, but did not store
+            // them with the log ends.
             ends.iter_mut().flat_map(HashMap::values_mut).for_each(|end| end.first_undecided = Some(UNKNOWN));
         }
         self.last_directories.extend(&last_run.directories);
@@ -184,16 +187,19 @@ impl Opened {
     }
 }
 
-/// Two log directories have a log of the partition, for example after a disk was offline. The one with more records is used, the
-/// other one is kept as a stray. If they belong to different topics, the right one is known later: its topic finds it among the strays. Returns
-/// whether the second one is used.
+/// Two log directories have a log of the partition, for example after a disk was offline. The one with more
+/// records is used, the other one is kept as a stray. If they belong to different topics, the right one is
+/// known later: its topic finds it among the strays. Returns whether the second one is used.
 fn set_one_aside(partition: &TopicPartition, first: &Found, second: &Found) -> bool {
     let name = partition.to_string();
     let extent = |found: &Found| extent_on_disk(&found.log_dir.volume, &name).ok();
     let uses_second = first.topic_id == second.topic_id && extent(second) > extent(first);
     let surplus = if uses_second { first } else { second };
     if let Err(error) = keep(&surplus.log_dir, partition, surplus.log_start(partition), TWO_LOGS) {
-        error!(%partition, directory = %surplus.log_dir.path().display(), %error, "two log directories have a log of this partition: move this one away");
+        error!(
+            %partition, directory = %surplus.log_dir.path().display(), %error,
+            "two log directories have a log of this partition: move this one away"
+        );
     }
     uses_second
 }
@@ -202,14 +208,19 @@ fn is_kraft_log(partition: &TopicPartition) -> bool {
     partition.to_string() == KRAFT_DIRECTORY
 }
 
-/// Whether the directory is the metadata of `ketcd export-kraft`, which Kafka has not used. The logs are newer from now on, and Kafka would
-/// set aside those of topics that the metadata lacks. A file with this name prevents its start.
+/// Whether the directory is the metadata of `ketcd export-kraft`, which Kafka has not used. The logs are
+/// newer from now on, and Kafka would set aside those of topics that the metadata lacks. A file with this
+/// name prevents its start.
 fn is_outdated_export(volume: &Volume, name: &str) -> io::Result<bool> {
     let is_segment = |entry: &Entry| SegmentFile::Log.base_offset(&entry.name).is_some();
     if name != KRAFT_DIRECTORY || volume.list(name)?.unwrap_or_default().iter().any(is_segment) {
         return Ok(false);
     }
-    warn!(directory = %volume.root().display(), "the metadata for Apache Kafka in this directory is outdated: run `ketcd export-kraft` again before you start Kafka");
+    warn!(
+        directory = %volume.root().display(),
+        "the metadata for Apache Kafka in this directory is outdated: run `ketcd export-kraft` again before \
+         you start Kafka"
+    );
     volume.remove_directory(name)?;
     let note = b"Outdated, because ketcd ran again: stop it, and run `ketcd export-kraft`.\n";
     volume.write_unless_full(name, note)?;
@@ -222,7 +233,8 @@ impl LogDirs {
         self.shared.found.lock().iter().map(|(name, found)| (name.clone(), found.topic_id)).collect()
     }
 
-    /// Returns the stored state of a log on the disk, if it belongs to `topic_id`. A log of another topic is moved aside.
+    /// Returns the stored state of a log on the disk, if it belongs to `topic_id`. A log of another topic is
+    /// moved aside.
     pub(super) fn claim(
         &self,
         partition: &TopicPartition,

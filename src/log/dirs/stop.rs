@@ -1,4 +1,5 @@
-//! Clean shutdown of the log directories (rule B1), and the run markers, which record I/O errors and possible losses (rule B2).
+//! Clean shutdown of the log directories (rule B1), and the run markers, which record I/O errors and possible
+//! losses (rule B2).
 
 use std::io;
 use std::sync::Arc;
@@ -20,8 +21,9 @@ use crate::log_dir::identity::{self, NO_IO_ERRORS, PossibleLoss, RunMarker, newe
 use crate::partition_log::Log;
 
 impl LogDirs {
-    /// To be called if a start ends before the broker has registered: the clean stop before it counts again. Otherwise a start without etcd
-    /// would make the data count as possibly lost when the machine restarts. Blocks on the disk.
+    /// To be called if a start ends before the broker has registered: the clean stop before it counts again.
+    /// Otherwise a start without etcd would make the data count as possibly lost when the machine restarts.
+    /// Blocks on the disk.
     pub fn close_unused(&self) {
         if !self.was_clean() || self.data_may_be_lost() || !self.shared.logs.lock().is_empty() {
             return;
@@ -30,8 +32,8 @@ impl LogDirs {
         self.shared.finish(&[], &[], -1);
     }
 
-    /// Closes all logs, writes their exact ends and, last, the clean shutdown marker (rule B1), and unlocks the directories. Later appends
-    /// fail. A directory with a failure gets no marker.
+    /// Closes all logs, writes their exact ends and, last, the clean shutdown marker (rule B1), and unlocks
+    /// the directories. Later appends fail. A directory with a failure gets no marker.
     pub fn close(&self, broker_epoch: Option<BrokerEpoch>) -> BoxFuture<'static, ()> {
         if let Some(housekeeper) = &*self.shared.housekeeper.lock() {
             housekeeper.request_stop();
@@ -43,7 +45,9 @@ impl LogDirs {
             log_dir.stopped.store(true, Ordering::Release);
             log_dir.resume_removals();
             if log_dir.check_responsive().is_err() {
-                warn!(directory = %log_dir.path().display(), "the broker cannot stop before this disk responds");
+                warn!(
+                    directory = %log_dir.path().display(), "the broker cannot stop before this disk responds"
+                );
             }
         }
         if mutated(Mutation::B1MarkerFirst) {
@@ -193,10 +197,16 @@ impl LogDirsInner {
             checkpoint(log_dir, mine().map(|(log, _)| log), &WRITTEN);
             if is_clean {
                 if let Err(error) = identity::leave_clean_ends(&log_dir.volume, &ends) {
-                    error!(directory = %log_dir.path().display(), %error, "the clean shutdown marker cannot be written");
+                    error!(
+                        directory = %log_dir.path().display(), %error,
+                        "the clean shutdown marker cannot be written"
+                    );
                 }
             } else {
-                error!(directory = %log_dir.path().display(), "log directory was not closed cleanly: no clean shutdown marker");
+                error!(
+                    directory = %log_dir.path().display(),
+                    "log directory was not closed cleanly: no clean shutdown marker"
+                );
             }
             log_dir.unlock();
         }

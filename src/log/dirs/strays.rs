@@ -1,8 +1,9 @@
-//! Strays: logs whose topic id is not in etcd. An operator decides about them. Only those with a [`SetAsideNote`] expire.
+//! Strays: logs whose topic id is not in etcd. An operator decides about them. Only those with a
+//! [`SetAsideNote`] expire.
 //!
-//! A stray stays in its directory while the partition's name is free. When another topic gets the name, the directory is renamed to
-//! `<topic>-<partition>.<unique>-stray`, as in Apache Kafka. When the topic id is in etcd again, the log is opened unchanged, under the
-//! topic's current name.
+//! A stray stays in its directory while the partition's name is free. When another topic gets the name, the
+//! directory is renamed to `<topic>-<partition>.<unique>-stray`, as in Apache Kafka. When the topic id is in
+//! etcd again, the log is opened unchanged, under the topic's current name.
 
 use std::io;
 use std::path::PathBuf;
@@ -43,7 +44,8 @@ pub struct Stray {
 }
 
 impl LogDirs {
-    /// The strays: logs for which `is_known` returns false. Each is read from the disk once. Of the open logs, only those in `unused` count.
+    /// The strays: logs for which `is_known` returns false. Each is read from the disk once. Of the open
+    /// logs, only those in `unused` count.
     pub fn strays(
         &self,
         unused: &[TopicPartition],
@@ -139,7 +141,10 @@ impl LogDirs {
             log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);
-            info!(%partition, %topic_id, stray = name, "the topic of a stray log is in etcd again; the log is no longer a stray");
+            info!(
+                %partition, %topic_id, stray = name,
+                "the topic of a stray log is in etcd again; the log is no longer a stray"
+            );
             return Ok(Some(Found { log_dir: Arc::clone(log_dir), topic_id: Some(topic_id), end: None }));
         }
         Ok(None)
@@ -163,7 +168,8 @@ impl LogDirs {
         Ok(())
     }
 
-    /// Gives a renamed stray the id of its topic's strays, so that it is never taken back. Waits for the disk.
+    /// Gives a renamed stray the id of its topic's strays, so that it is never taken back. Waits for the
+    /// disk.
     pub fn separate_from_topic(&self, stray: &Stray) -> io::Result<()> {
         let Some(id) = stray.topic_id.map(TopicId::of_strays) else { return Ok(()) };
         for log_dir in &self.shared.log_dirs {
@@ -178,7 +184,8 @@ impl LogDirs {
         Ok(())
     }
 
-    /// The directories of the strays with a [`SetAsideNote`], except those whose id `is_in_use`. Reads memory only.
+    /// The directories of the strays with a [`SetAsideNote`], except those whose id `is_in_use`. Reads memory
+    /// only.
     pub fn set_aside(&self, is_in_use: impl Fn(TopicId) -> bool) -> Vec<(PathBuf, SetAsideNote)> {
         let mut found = Vec::new();
         for log_dir in &self.shared.log_dirs {
@@ -197,8 +204,8 @@ impl LogDirs {
             .max(housekeeping::ROUND)
     }
 
-    /// Deletes the renamed strays whose directory and topic id satisfy `is_meant`. Returns the partition number and the pending result of each
-    /// deletion.
+    /// Deletes the renamed strays whose directory and topic id satisfy `is_meant`. Returns the partition
+    /// number and the pending result of each deletion.
     pub fn delete_renamed(
         &self,
         reason: &RemovalReason,

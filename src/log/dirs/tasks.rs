@@ -1,4 +1,5 @@
-//! Configures the background work on the logs, and reports its state: the cleaner, moves, the search for damage, the expiry of producers.
+//! Configures the background work on the logs, and reports its state: the cleaner, moves, the search for
+//! damage, the expiry of producers.
 
 use std::collections::HashSet;
 use std::io;
@@ -35,15 +36,15 @@ impl LogDirs {
         self.shared.cleaner.uncleanable()
     }
 
-    /// Cleans the log that needs cleaning most, on the calling thread. `None` if no log is due. For tests and tools: the cleaner's
-    /// threads do this on their own.
+    /// Cleans the log that needs cleaning most, on the calling thread. `None` if no log is due. For tests and
+    /// tools: the cleaner's threads do this on their own.
     pub fn clean_dirtiest(&self) -> Result<Option<Cleaned>, String> {
         self.shared.cleaner.clean_dirtiest()
     }
 
-    /// Moves the log of a partition to the log directory at this path. The future completes when the move would survive a restart, not when
-    /// the move ends: see [`LogDirs::future_logs`]. Cancels an earlier move of the log. If the log is in `directory` already, nothing else
-    /// happens.
+    /// Moves the log of a partition to the log directory at this path. The future completes when the move
+    /// would survive a restart, not when the move ends: see [`LogDirs::future_logs`]. Cancels an earlier move
+    /// of the log. If the log is in `directory` already, nothing else happens.
     pub fn move_log(
         &self,
         partition: &TopicPartition,
@@ -76,7 +77,8 @@ impl LogDirs {
         self.shared.moves.future_logs()
     }
 
-    /// Sets the total rate of all moves in bytes per second (`replica.alter.log.dirs.io.max.bytes.per.second`).
+    /// Sets the total rate of all moves in bytes per second
+    /// (`replica.alter.log.dirs.io.max.bytes.per.second`).
     pub fn set_move_rate(&self, bytes_per_second: f64) {
         // A rate of 0 does not limit.
         self.shared.moves.throttle.set_rate(if bytes_per_second > 0.0 { bytes_per_second } else { f64::MAX });
@@ -98,15 +100,19 @@ impl LogDirs {
         damaged
     }
 
-    /// The file in which the broker keeps what it reports as damaged or lost, from the first directory that has it. Waits for the disk.
+    /// The file in which the broker keeps what it reports as damaged or lost, from the first directory that
+    /// has it. Waits for the disk.
     pub fn read_damage_report(&self) -> Option<Vec<u8>> {
         self.shared.log_dirs.iter().find_map(|log_dir| {
             let file = log_dir.volume.read(DAMAGE_REPORT).transpose()?.unwrap_or_default();
             let contents = checksum::strip(DAMAGE_REPORT, &file).map(<[u8]>::to_vec);
- if contents.is_none() {
- warn!(directory = %log_dir.path().display(), "{DAMAGE_REPORT} is damaged or unreadable: health may lack earlier losses");
- }
- contents
+            if contents.is_none() {
+                warn!(
+                    directory = %log_dir.path().display(),
+                    "{DAMAGE_REPORT} is damaged or unreadable: health may lack earlier losses"
+                );
+            }
+            contents
         })
     }
 

@@ -1,6 +1,6 @@
-//! Formats of Kafka's small text files: offset checkpoints, the leader epoch checkpoint, partition.metadata, meta.properties, the
-//! clean shutdown marker. This module only converts text, without file I/O. An invalid text gives `None`, and the caller treats the
-//! file as absent (rule S6).
+//! Formats of Kafka's small text files: offset checkpoints, the leader epoch checkpoint, partition.metadata,
+//! meta.properties, the clean shutdown marker. This module only converts text, without file I/O. An invalid
+//! text gives `None`, and the caller treats the file as absent (rule S6).
 
 use std::collections::BTreeMap;
 use std::fmt::Write;
@@ -69,8 +69,8 @@ fn decode_lines<T>(bytes: &[u8], read: impl Fn(&str) -> Option<T>) -> Option<Vec
 /// The text before the checksum in `partition.metadata`.
 const METADATA_SUM: &str = "\ncrc32c: ";
 
-/// A partition's topic id: `partition.metadata`. Adds a line with a checksum, which Kafka ignores: a damaged id would assign the log
-/// to another topic.
+/// A partition's topic id: `partition.metadata`. Adds a line with a checksum, which Kafka ignores: a damaged
+/// id would assign the log to another topic.
 pub fn encode_partition_metadata(topic_id: TopicId) -> String {
     let text = format!("version: 0\ntopic_id: {topic_id}");
     let sum = crc32c(text.as_bytes());
@@ -125,7 +125,8 @@ impl MetaProperties {
         Self::of_keys(&properties(bytes)?)
     }
 
-    /// As [`MetaProperties::decode`], also for Kafka with ZooKeeper, and for Kafka before 3.7, whose directories get the nil id.
+    /// As [`MetaProperties::decode`], also for Kafka with ZooKeeper, and for Kafka before 3.7, whose
+    /// directories get the nil id.
     pub fn decode_any_version(bytes: &[u8]) -> Result<Self, String> {
         let nil = ids::encode_uuid(Uuid::nil());
         let mut keys = properties(bytes)?;
@@ -165,7 +166,8 @@ fn properties(bytes: &[u8]) -> Result<BTreeMap<&str, &str>, String> {
     Ok(pairs.map(|(key, value)| (key.trim(), value.trim())).collect())
 }
 
-/// The clean shutdown marker with the epoch of the broker that stopped (`CleanShutdownFileHandler`), -1 if it had none.
+/// The clean shutdown marker with the epoch of the broker that stopped (`CleanShutdownFileHandler`), -1 if it
+/// had none.
 pub fn encode_clean_shutdown(broker_epoch: i64) -> String {
     format!("{{\"version\":0,\"brokerEpoch\":{broker_epoch}}}")
 }

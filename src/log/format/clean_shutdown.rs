@@ -1,7 +1,9 @@
-//! The checkpoint of a clean shutdown: the exact end of every log of a directory, in one file with a checksum.
+//! The checkpoint of a clean shutdown: the exact end of every log of a directory, in one file with a
+//! checksum.
 //!
-//! After a clean shutdown the broker opens no other file at its start. The checkpoint is valid only with a clean shutdown marker of
-//! the same broker epoch, and is removed with it (rule B1). If it is damaged or belongs to another directory, every log is recovered.
+//! After a clean shutdown the broker opens no other file at its start. The checkpoint is valid only with a
+//! clean shutdown marker of the same broker epoch, and is removed with it (rule B1). If it is damaged or
+//! belongs to another directory, every log is recovered.
 //!
 //! Format: a line `ketcd-log-ends 1 <crc-32c of the rest, 8 hex digits>`, then JSON.
 

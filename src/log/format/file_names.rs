@@ -1,4 +1,5 @@
-//! Names of files and directories, as in Kafka (`LogFileUtils`, `UnifiedLog`). Comments mark the names that only ketcd uses.
+//! Names of files and directories, as in Kafka (`LogFileUtils`, `UnifiedLog`). Comments mark the names that
+//! only ketcd uses.
 
 use ketcd_base::types::TopicPartition;
 
@@ -103,8 +104,8 @@ impl SegmentFile {
     }
 }
 
-/// New name of a partition's directory that is to be deleted or kept as a stray: `<topic>-<partition>.<unique><suffix>`, cut to 255 bytes
-/// as in Kafka.
+/// New name of a partition's directory that is to be deleted or kept as a stray:
+/// `<topic>-<partition>.<unique><suffix>`, cut to 255 bytes as in Kafka.
 pub fn aside_directory_name(partition: &TopicPartition, unique: &str, suffix: &str) -> String {
     let tail = format!("-{}.{unique}{suffix}", partition.partition);
     let topic = partition.topic.as_str();
@@ -112,12 +113,14 @@ pub fn aside_directory_name(partition: &TopicPartition, unique: &str, suffix: &s
     format!("{}{tail}", topic.get(..room).unwrap_or(topic))
 }
 
-/// The partition in the directory name of a stray. `None` for any other name, and if the topic's name was cut.
+/// The partition in the directory name of a stray. `None` for any other name, and if the topic's name was
+/// cut.
 pub fn partition_of_stray(name: &str) -> Option<TopicPartition> {
     partition_of(name, STRAY_DIRECTORY_SUFFIX)
 }
 
-/// The partition in a name of [`aside_directory_name`] with this `suffix`. `None` for any other name, and if the topic's name was cut.
+/// The partition in a name of [`aside_directory_name`] with this `suffix`. `None` for any other name, and if
+/// the topic's name was cut.
 pub fn partition_of(name: &str, suffix: &str) -> Option<TopicPartition> {
     let (partition, unique) = name.strip_suffix(suffix)?.rsplit_once('.')?;
     let is_whole = name.len() < 255 && unique.len() == 32;

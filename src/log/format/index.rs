@@ -1,8 +1,9 @@
 //! The sparse indexes of a segment, in Kafka's file formats (`OffsetIndex`, `TimeIndex`).
 //!
-//! Offset index: 8 bytes per entry, big-endian: the last offset of a batch relative to the segment's base offset, and the position of
-//! that batch. Time index: 12 bytes per entry: a timestamp, and the relative offset of the last record of the batch that raised the
-//! segment's largest timestamp to it. Both files grow in blocks, and are never preallocated.
+//! Offset index: 8 bytes per entry, big-endian: the last offset of a batch relative to the segment's base
+//! offset, and the position of that batch. Time index: 12 bytes per entry: a timestamp, and the relative
+//! offset of the last record of the batch that raised the segment's largest timestamp to it. Both files grow
+//! in blocks, and are never preallocated.
 
 use bytes::{Buf as _, BufMut as _};
 use ketcd_base::sys::Volume;
@@ -161,7 +162,8 @@ pub(crate) struct IndexSums {
     pub times: FileSum,
 }
 
-/// The position of a batch before `offset` in a segment of `size` bytes, from its `.index` file; 0 if the index has none. Waits for the disk.
+/// The position of a batch before `offset` in a segment of `size` bytes, from its `.index` file; 0 if the
+/// index has none. Waits for the disk.
 pub fn last_position_before(
     volume: &Volume,
     directory: &str,

@@ -1,10 +1,12 @@
-//! The start offsets of leader epochs in a log (`LeaderEpochFileCache`), needed for truncation by epoch (rule F2).
+//! The start offsets of leader epochs in a log (`LeaderEpochFileCache`), needed for truncation by epoch
+//! (rule F2).
 
 use std::ops::Range;
 
 use ketcd_base::types::{LeaderEpoch, Offset};
 
-/// The epochs with records in the log, and those that its leader began, ascending in epoch and start offset. Usually a few entries.
+/// The epochs with records in the log, and those that its leader began, ascending in epoch and start offset.
+/// Usually a few entries.
 #[derive(Debug, Default, Clone, PartialEq, Eq, serde::Serialize, serde::Deserialize)]
 #[serde(transparent)]
 pub struct Epochs {
@@ -34,8 +36,8 @@ impl Epochs {
         self.entries.last().map(|(epoch, _)| *epoch)
     }
 
-    /// Adds `epoch` with its start offset. Returns false and changes nothing if the epoch is not newer than the newest one. Removes
-    /// empty epochs that begin at or after `start_offset`.
+    /// Adds `epoch` with its start offset. Returns false and changes nothing if the epoch is not newer than
+    /// the newest one. Removes empty epochs that begin at or after `start_offset`.
     pub fn assign(&mut self, epoch: i32, start_offset: i64) -> bool {
         if epoch < 0 || self.latest().is_some_and(|latest| epoch <= latest) {
             return false;
@@ -60,8 +62,9 @@ impl Epochs {
         after.checked_sub(1).and_then(|at| self.entries.get(at)).map(|(epoch, _)| *epoch)
     }
 
-    /// The end of `epoch` in a log that ends at `log_end` (`endOffsetFor`): the largest epoch that is not above `epoch`, and the
-    /// start offset of the next one. `None` if `epoch` is newer than all epochs, or the log has none.
+    /// The end of `epoch` in a log that ends at `log_end` (`endOffsetFor`): the largest epoch that is not
+    /// above `epoch`, and the start offset of the next one. `None` if `epoch` is newer than all epochs, or
+    /// the log has none.
     ///
     /// For an epoch older than the first entry, returns that epoch and the start offset of the first entry.
     pub fn end_offset_for(&self, epoch: LeaderEpoch, log_end: Offset) -> Option<(LeaderEpoch, Offset)> {
@@ -80,7 +83,8 @@ impl Epochs {
         Some((LeaderEpoch(floor), Offset::new(end)?))
     }
 
-    /// Removes epochs that begin at or after `end_offset`, after the log was truncated there. Returns whether anything changed.
+    /// Removes epochs that begin at or after `end_offset`, after the log was truncated there. Returns whether
+    /// anything changed.
     pub fn truncate_from_end(&mut self, end_offset: i64) -> bool {
         let before = self.entries.len();
         self.entries.retain(|(_, start)| *start < end_offset);
@@ -92,7 +96,8 @@ impl Epochs {
         !std::mem::take(&mut self.entries).is_empty()
     }
 
-    /// Removes epochs that end at or before `start_offset`, the new log start. Returns whether anything changed.
+    /// Removes epochs that end at or before `start_offset`, the new log start. Returns whether anything
+    /// changed.
     pub fn truncate_from_start(&mut self, start_offset: i64) -> bool {
         let after = self.entries.partition_point(|(_, start)| *start <= start_offset);
         let Some(first) = after.checked_sub(1) else { return false };

@@ -18,7 +18,8 @@ use crate::error::Unusable;
 const PAUSE: Duration = Duration::from_millis(10);
 /// The maximum number of pauses before a write, if partitions keep arriving.
 const PAUSES_MAX: usize = 20;
-/// After a reader has asked for an early write of the high watermarks, the readers of other logs may join for this time.
+/// After a reader has asked for an early write of the high watermarks, the readers of other logs may join for
+/// this time.
 const EARLY_WRITE_OPEN: Duration = Duration::from_millis(20);
 /// The time until the next such write, for each [`EARLY_WRITE_LINES`] lines of the file or part of them.
 const EARLY_WRITE_INTERVAL: Duration = Duration::from_millis(500);
@@ -28,7 +29,8 @@ const EARLY_WRITE_LINES: usize = 2_500;
 pub(super) struct CheckpointWriter {
     /// Held while a checkpoint is changed and written.
     writing: Mutex<()>,
-    /// The changes that share the next write: one for each waiting thread, and for each partition of a request in flight.
+    /// The changes that share the next write: one for each waiting thread, and for each partition of a
+    /// request in flight.
     pending: Mutex<BTreeMap<Checkpoint, Vec<PendingChange>>>,
     /// When the last early write was asked for.
     early_write_at: Mutex<Option<Duration>>,
@@ -106,7 +108,8 @@ impl LogDir {
         result
     }
 
-    /// Whether a reader may have a high watermark stored before it is due. Each write has all logs, and two syncs.
+    /// Whether a reader may have a high watermark stored before it is due. Each write has all logs, and two
+    /// syncs.
     pub fn may_store_early(&self) -> bool {
         let parts = 1 + self.checkpoints.lock().lines(Checkpoint::HighWatermark) / EARLY_WRITE_LINES;
         let interval = EARLY_WRITE_INTERVAL.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));

@@ -1,7 +1,8 @@
 //! The gate through which records are removed (rule S14).
 //!
-//! Each function that removes records needs a [`Permit`], and only this file makes one: it checks the evidence, logs and counts the removal,
-//! and remembers it for `ketcd why`. `tests/tidy` keeps the calls of [`ketcd_base::sys`] that remove or shorten files here.
+//! Each function that removes records needs a [`Permit`], and only this file makes one: it checks the
+//! evidence, logs and counts the removal, and remembers it for `ketcd why`. `tests/tidy` keeps the calls of
+//! [`ketcd_base::sys`] that remove or shorten files here.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -68,7 +69,8 @@ impl Permit {
         let Range { start, end } = *offsets;
         if !reason.covers(offsets) {
             let refusal = format!(
-                "offsets {start} to {end} of {from} are kept, because this is no reason to remove them: {reason}"
+                "offsets {start} to {end} of {from} are kept, because this is no reason to remove them: \
+                 {reason}"
             );
             return Err(Unusable::Io(io::Error::other(refusal).into()));
         }
@@ -97,7 +99,8 @@ impl Gate {
             && earlier.reason == removal.reason
             && earlier.offsets.end >= removal.offsets.start
         {
-            // One request removes records from the bucket and from the log, and one cleaning from many segments.
+            // One request removes records from the bucket and from the log, and one cleaning from many
+            // segments.
             removal.offsets.start = removal.offsets.start.min(earlier.offsets.start);
         }
         removals.push(removal);

@@ -1,7 +1,7 @@
 //! Detects log directories whose disk does not respond, so that their replicas can go offline (rule B5).
 //!
-//! Housekeeping writes and syncs a file in each directory every second, so a disk that hangs soon has a pending call. One thread, which never
-//! touches a disk, checks the pending calls of all directories.
+//! Housekeeping writes and syncs a file in each directory every second, so a disk that hangs soon has a
+//! pending call. One thread, which never touches a disk, checks the pending calls of all directories.
 
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -15,8 +15,8 @@ use super::LogDir;
 pub(crate) const TICK: Duration = Duration::from_millis(250);
 /// Once a call has been pending for this number of ticks, only storage threads write to the directory.
 const SLOW_TICKS: u32 = 3;
-/// Other brokers learn of a hang this number of ticks before the limit. Disks that stop at the same time reach the limit up to a second apart,
-/// and their leaderships must not move from one to the other.
+/// Other brokers learn of a hang this number of ticks before the limit. Disks that stop at the same time
+/// reach the limit up to a second apart, and their leaderships must not move from one to the other.
 const NOTICE_TICKS: u32 = 6;
 /// The longest probation, as a multiple of the limit.
 const PROBATION_MAX: u32 = 32;
@@ -68,8 +68,8 @@ impl Responsiveness {
 
 /// Decides when a directory is offline. Pure; all times are ticks.
 ///
-/// After a single hang it is back within a second. The probation grows with each hang that follows soon, so that a disk that is too slow
-/// again and again does not make leaderships move back and forth.
+/// After a single hang it is back within a second. The probation grows with each hang that follows soon, so
+/// that a disk that is too slow again and again does not make leaderships move back and forth.
 #[derive(Debug)]
 pub(crate) struct Detector {
     limit: u32,
@@ -89,7 +89,8 @@ impl Detector {
         Self { limit, probation: 0, quiet: 0, is_out: false }
     }
 
-    /// Takes the age of the oldest pending call. Returns the probation that is left, if the directory is offline.
+    /// Takes the age of the oldest pending call. Returns the probation that is left, if the directory is
+    /// offline.
     fn tick(&mut self, pending: u32) -> Option<u32> {
         let is_quiet = pending <= self.limit / 2;
         self.quiet = if is_quiet { self.quiet.saturating_add(1) } else { 0 };
@@ -128,7 +129,10 @@ pub(crate) fn begins_to_hang(log_dir: &LogDir, detector: &mut Detector) -> bool 
     }
     let begins = hang.is_some_and(Hang::is_pending) && !before.is_some_and(Hang::is_pending);
     if begins {
-        error!(directory = %log_dir.path().display(), call, seconds = (TICK * ticks).as_secs(), "the disk of a log directory does not respond");
+        error!(
+            directory = %log_dir.path().display(), call, seconds = (TICK * ticks).as_secs(),
+            "the disk of a log directory does not respond"
+        );
     } else if before.is_some() && hang.is_none() {
         info!(directory = %log_dir.path().display(), "the disk of a log directory responds again");
     }
@@ -141,7 +145,8 @@ mod tests {
 
     const LIMIT: u32 = 36;
 
-    /// A call is pending for `pending` ticks, and none for `quiet` ticks. Returns whether the directory is out of service after each tick.
+    /// A call is pending for `pending` ticks, and none for `quiet` ticks. Returns whether the directory is
+    /// out of service after each tick.
     fn stall(detector: &mut Detector, pending: u32, quiet: usize) -> Vec<bool> {
         (1..=pending).chain(std::iter::repeat_n(0, quiet)).map(|age| detector.tick(age).is_some()).collect()
     }

@@ -1,5 +1,5 @@
-//! Identity of a log directory, and whether its last run lost data: `meta.properties`, the clean shutdown marker and the run marker (rules
-//! B1, B2, B4).
+//! Identity of a log directory, and whether its last run lost data: `meta.properties`, the clean shutdown
+//! marker and the run marker (rules B1, B2, B4).
 
 use std::collections::HashMap;
 use std::io;
@@ -16,8 +16,8 @@ use crate::format::checkpoint::{self, MetaProperties};
 use crate::format::clean_shutdown::{LogEnd, LogEnds};
 use crate::format::file_names::{CLEAN_SHUTDOWN, ENDS_CHECKPOINT, META_PROPERTIES, RUN_MARKER};
 
-/// Written during a run. It proves to the next run that the page cache still has all writes, if the machine did not reboot, the device
-/// and the directory are the same (not a copy), and there was no I/O error.
+/// Written during a run. It proves to the next run that the page cache still has all writes, if the machine
+/// did not reboot, the device and the directory are the same (not a copy), and there was no I/O error.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct RunMarker {
     pub node_id: i32,
@@ -27,11 +27,12 @@ pub(crate) struct RunMarker {
     pub directory_inode: u64,
     /// [`NO_IO_ERRORS`], or the first error.
     pub io_errors: String,
-    /// Incarnations (processes) of the broker since which this directory lost no data. If the last registered incarnation is not in the
-    /// list, the directory missed a run (a stale disk) and proves nothing.
+    /// Incarnations (processes) of the broker since which this directory lost no data. If the last registered
+    /// incarnation is not in the list, the directory missed a run (a stale disk) and proves nothing.
     #[serde(default, rename = "lifetimes")]
     pub incarnations: Vec<Uuid>,
-    /// Ids of all log directories of the broker: one that is missing in the next run was removed from `log.dirs`.
+    /// Ids of all log directories of the broker: one that is missing in the next run was removed from
+    /// `log.dirs`.
     #[serde(default)]
     pub directories: Vec<Uuid>,
     /// What the logs of the directory may lack: a later start has to check for it as well.
@@ -40,8 +41,8 @@ pub(crate) struct RunMarker {
     /// [`LAYOUT_VERSION`] of the ketcd version that ran.
     #[serde(default)]
     pub form: u32,
-    /// Only a `ketcd-segments` with this random value counts (rule S17). Earlier versions do not update those lists, and write the marker
-    /// without it.
+    /// Only a `ketcd-segments` with this random value counts (rule S17). Earlier versions do not update those
+    /// lists, and write the marker without it.
     #[serde(default)]
     pub stamp: Option<Uuid>,
 }
@@ -56,15 +57,16 @@ pub(crate) struct Inherited {
 /// What may be missing since the last time when all logs of a directory were recovered.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize)]
 pub(crate) struct PossibleLoss {
-    /// Pages that were not synced: the machine has restarted. Otherwise a torn batch before a good one was damaged later.
+    /// Pages that were not synced: the machine has restarted. Otherwise a torn batch before a good one was
+    /// damaged later.
     pub pages: bool,
     /// Whole logs: the directory was empty, or another one was removed.
     pub logs: bool,
 }
 
-/// Version of the set of files that ketcd keeps in addition to Kafka's. Increase it when a new file must change together with another
-/// file: an earlier ketcd version that runs on the directory does not update the new file. 1: checksums of the log start offsets
-/// ([`crate::format::file_names::LOG_START_SUMS`]).
+/// Version of the set of files that ketcd keeps in addition to Kafka's. Increase it when a new file must
+/// change together with another file: an earlier ketcd version that runs on the directory does not update the
+/// new file. 1: checksums of the log start offsets ([`crate::format::file_names::LOG_START_SUMS`]).
 const LAYOUT_VERSION: u32 = 1;
 
 /// The most incarnations in a run marker. Each start that ends before it registers adds one.
@@ -72,7 +74,8 @@ const INCARNATIONS_MAX: usize = 16;
 
 /// Value of [`RunMarker::io_errors`] for a run without I/O errors; with any other value data may be lost.
 pub(crate) const NO_IO_ERRORS: &str = "none seen";
-/// Value of [`RunMarker::io_errors`] after data was lost, until a registration of the broker has reported the loss.
+/// Value of [`RunMarker::io_errors`] after data was lost, until a registration of the broker has reported the
+/// loss.
 const NOT_REGISTERED: &str = "not registered since data was lost";
 
 /// The identity of a log directory.
@@ -128,8 +131,9 @@ pub(crate) fn identify(
     Ok(Identity { meta, is_new: false, is_stored })
 }
 
-/// Removes the clean shutdown marker, durably, and returns the exact log ends that were written with it. `None` if the last run did not
-/// stop cleanly, or the ends belong to another directory or shutdown (rules B1, B2).
+/// Removes the clean shutdown marker, durably, and returns the exact log ends that were written with it.
+/// `None` if the last run did not stop cleanly, or the ends belong to another directory or shutdown
+/// (rules B1, B2).
 pub(crate) fn take_clean_ends(
     volume: &Volume,
     directory_id: Uuid,
@@ -145,7 +149,10 @@ pub(crate) fn take_clean_ends(
     let Some(marked) = marker.as_deref().and_then(checkpoint::decode_clean_shutdown) else { return Ok(None) };
     let ends = ends.and_then(|bytes| LogEnds::decode(&bytes, directory_id));
     let Some(ends) = ends.filter(|ends| ends.broker_epoch == marked) else {
-        warn!(directory = %volume.root().display(), "clean shutdown marker without matching log end offsets; recovering all logs");
+        warn!(
+            directory = %volume.root().display(),
+            "clean shutdown marker without matching log end offsets; recovering all logs"
+        );
         return Ok(None);
     };
     let by_partition = |end: LogEnd| end.partition().map(|partition| (partition, end));
@@ -175,12 +182,14 @@ impl RunMarker {
 
     /// Writes the run marker to the disk.
     pub fn write(&self, volume: &Volume) -> io::Result<()> {
-        // A broker must start on a full disk: only it can delete records there. An incomplete file proves nothing.
+        // A broker must start on a full disk: only it can delete records there. An incomplete file proves
+        // nothing.
         volume.write_also_if_full(RUN_MARKER, &serde_json::to_vec(self)?)
     }
 }
 
-/// Keeps the first incarnation, which has registered, and the newest ones, of which one may have registered without storing that.
+/// Keeps the first incarnation, which has registered, and the newest ones, of which one may have registered
+/// without storing that.
 pub(crate) fn newest_incarnations(incarnations: &[Uuid]) -> Vec<Uuid> {
     let surplus = incarnations.len().saturating_sub(INCARNATIONS_MAX);
     incarnations.iter().take(1).chain(incarnations.iter().skip(1 + surplus)).copied().collect()
@@ -233,7 +242,8 @@ pub(crate) fn read_stamp(volume: &Volume) -> io::Result<Option<Uuid>> {
     Ok(serde_json::from_slice(&file).ok().and_then(|marker: RunMarker| marker.stamp))
 }
 
-/// Invalidates the run marker after a loss of data: until a registration has reported the loss, no start may claim intact data (rule B2).
+/// Invalidates the run marker after a loss of data: until a registration has reported the loss, no start may
+/// claim intact data (rule B2).
 pub(crate) fn revoke_run_marker(
     volume: &Volume,
     node_id: BrokerId,
@@ -246,7 +256,8 @@ pub(crate) fn revoke_run_marker(
         .write(volume)
 }
 
-/// Makes every `ketcd-segments` of a stopped broker's directory count as empty, because another program will change the logs (rule S17).
+/// Makes every `ketcd-segments` of a stopped broker's directory count as empty, because another program will
+/// change the logs (rule S17).
 pub fn invalidate_segment_lists(volume: &Volume) -> io::Result<()> {
     let file = volume.read(RUN_MARKER)?.unwrap_or_default();
     // A marker that cannot be read has no stamp.

@@ -1,4 +1,5 @@
-//! One open log directory: its volume, its health, and the state that its logs share. Also the options of directories and logs.
+//! One open log directory: its volume, its health, and the state that its logs share. Also the options of
+//! directories and logs.
 
 mod checkpoint_writer;
 pub(super) mod gate;
@@ -43,7 +44,8 @@ use super::segment::Segment;
 
 /// A disk with less free space than this counts as full: the default of `max.message.bytes`.
 const LARGE_BATCH_BYTES: u64 = 1 << 20;
-/// With less free space than this, segments reserve the space of their files. Otherwise the appends of many logs could use the disk's reserve.
+/// With less free space than this, segments reserve the space of their files. Otherwise the appends of many
+/// logs could use the disk's reserve.
 pub(crate) const SHORT_OF_SPACE_BYTES: u64 = 1 << 30;
 
 /// How to open the log directories.
@@ -167,7 +169,8 @@ pub(crate) struct LogDir {
     /// Logs with damaged records.
     pub damaged: Mutex<BTreeSet<TopicPartition>>,
     mapped_segments: Mutex<VecDeque<Weak<Segment>>>,
-    /// The files that were opened for readers that are behind. Housekeeping closes them, and those that are still needed are opened again.
+    /// The files that were opened for readers that are behind. Housekeeping closes them, and those that are
+    /// still needed are opened again.
     pub sendable_files: Mutex<Vec<Arc<SendableFile>>>,
     /// The offset checkpoints as they are on the disk. Only [`LogDir::write_checkpoints`] changes them.
     pub checkpoints: Mutex<OffsetCheckpoints>,
@@ -224,8 +227,8 @@ impl LogDir {
         self.volume.root().to_owned()
     }
 
-    /// Sets the listener that is called when the directory fails, with the reason, and when the health of its disk or of one of
-    /// its logs changes.
+    /// Sets the listener that is called when the directory fails, with the reason, and when the health of its
+    /// disk or of one of its logs changes.
     pub fn when_changed(&self, changed: impl Fn(Option<&str>) + Send + Sync + 'static) {
         self.on_change.set(Box::new(changed));
     }
@@ -245,7 +248,10 @@ impl LogDir {
             format!("{what}: {error}").into()
         });
         if first {
-            error!(directory = %self.volume.root().display(), %reason, "log directory failed and is offline until a restart");
+            error!(
+                directory = %self.volume.root().display(), %reason,
+                "log directory failed and is offline until a restart"
+            );
             if let Some(changed) = self.on_change.get() {
                 changed(Some(reason));
             }
@@ -253,8 +259,8 @@ impl LogDir {
         Unusable::Offline { directory: self.path(), reason: Arc::clone(reason) }
     }
 
-    /// As [`LogDir::fail`], but the directory stays online after an error that says nothing about the data: too many open files, no memory, or a
-    /// path that cannot be opened.
+    /// As [`LogDir::fail`], but the directory stays online after an error that says nothing about the data:
+    /// too many open files, no memory, or a path that cannot be opened.
     pub fn fail_unless_temporary(&self, what: &str, error: io::Error) -> Unusable {
         if is_one_of(&error, &PROCESS_ERRORS) || is_one_of(&error, &PATH_ERRORS) {
             self.write_error(what, error)
@@ -276,7 +282,8 @@ impl LogDir {
         self.failure.get().map(|reason| reason.as_ref().to_owned())
     }
 
-    /// Classifies a write error: a full disk is temporary, a device error takes the directory offline, other errors concern only the log.
+    /// Classifies a write error: a full disk is temporary, a device error takes the directory offline, other
+    /// errors concern only the log.
     pub fn write_error(&self, what: &str, error: io::Error) -> Unusable {
         if is_full(&error) {
             Unusable::DiskFull { directory: self.path() }
@@ -322,7 +329,8 @@ impl LogDir {
         self.unwritable.lock().clone()
     }
 
-    /// The time in the file of [`LogDir::write_canary`]. Before its first call, that is the end of the last run.
+    /// The time in the file of [`LogDir::write_canary`]. Before its first call, that is the end of the last
+    /// run.
     pub fn last_run(&self) -> Option<LastRun> {
         let file = self.volume.read(CANARY).ok()??;
         let stored = checksum::strip(CANARY, &file).and_then(LastRun::decode);
@@ -330,7 +338,8 @@ impl LogDir {
         stored.or_else(|| self.volume.modified_ms(CANARY).ok()?.map(LastRun::at))
     }
 
-    /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache do not fail (rule S4).
+    /// Writes and syncs a file, to detect a disk that is dead or hangs: writes to maps and to the page cache
+    /// do not fail (rule S4).
     pub fn write_canary(&self) {
         if self.check().is_err() {
             return;
@@ -382,8 +391,8 @@ impl LogDir {
 
     /// Checks the free space of the disk, for [`LogDir::is_full`]. Waits for the disk.
     pub fn update_space(&self) {
-        // A disk that was full needs more: otherwise leaderships move with every small file that comes and goes. A small disk
-        // must be able to have that much.
+        // A disk that was full needs more: otherwise leaderships move with every small file that comes and
+        // goes. A small disk must be able to have that much.
         let more =
             if self.is_full() { self.options.reserve_bytes.min(self.space().total_bytes / 8) } else { 0 };
         let full = matches!(self.check_space(LARGE_BATCH_BYTES + more), Err(Unusable::DiskFull { .. }));
@@ -410,7 +419,8 @@ impl LogDir {
         free.ok_or_else(|| Unusable::DiskFull { directory: self.path() })
     }
 
-    /// Counts a segment that has a map of sealed records or of an index; if there are too many, closes the oldest that are unused (rule S13).
+    /// Counts a segment that has a map of sealed records or of an index; if there are too many, closes the
+    /// oldest that are unused (rule S13).
     pub fn count_maps_of(&self, segment: &Arc<Segment>) {
         if segment.is_counted.swap(true, Ordering::Relaxed) {
             return;

@@ -52,8 +52,8 @@ pub struct OffsetCheckpoints {
 }
 
 impl OffsetCheckpoints {
-    /// Reads all checkpoints. A missing or damaged file counts as empty (rule S6). A wrong digit in a log start offset would hide records
-    /// without an error: a second file holds a checksum of that checkpoint.
+    /// Reads all checkpoints. A missing or damaged file counts as empty (rule S6). A wrong digit in a log
+    /// start offset would hide records without an error: a second file holds a checksum of that checkpoint.
     pub fn read(volume: &Volume) -> io::Result<Self> {
         let sums = volume.read(LOG_START_SUMS)?;
         Self::read_with(volume, sums.as_deref())
@@ -79,8 +79,9 @@ impl OffsetCheckpoints {
         Ok(Self { files, log_starts_are_certain: is_certain == Some(true) })
     }
 
-    /// Deletes the checksums after a run of an earlier version, which changed the log start offsets without them. Must be called before
-    /// the marker of that run is removed. Returns whether there were any: then this version, or one like it, ran before that.
+    /// Deletes the checksums after a run of an earlier version, which changed the log start offsets without
+    /// them. Must be called before the marker of that run is removed. Returns whether there were any: then
+    /// this version, or one like it, ran before that.
     pub fn forget_sums(volume: &Volume) -> io::Result<bool> {
         let exist = volume.read(LOG_START_SUMS)?.is_some();
         if exist {
@@ -90,7 +91,8 @@ impl OffsetCheckpoints {
         Ok(exist)
     }
 
-    /// Whether a checksum proves [`Checkpoint::LogStart`] complete. Then records that are missing after a log start offset were lost.
+    /// Whether a checksum proves [`Checkpoint::LogStart`] complete. Then records that are missing after a log
+    /// start offset were lost.
     pub const fn log_starts_are_certain(&self) -> bool {
         self.log_starts_are_certain
     }
@@ -146,7 +148,8 @@ impl OffsetCheckpoints {
         if changed != *offsets {
             let text = encode(&changed);
             if kind == Checkpoint::LogStart && self.log_starts_are_certain {
-                // ORDER: write the old and the new checksum before the checkpoint: after a crash in between, one of them matches.
+                // ORDER: write the old and the new checksum before the checkpoint: after a crash in between,
+                // one of them matches.
                 let before = volume.read(LOG_START_CHECKPOINT)?.unwrap_or_default();
                 let sums = format!("{}\n{}", sum_of(&before), sum_of(text.as_bytes()));
                 volume.write_atomically(LOG_START_SUMS, sums.as_bytes())?;

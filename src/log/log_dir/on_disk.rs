@@ -46,7 +46,8 @@ pub(crate) fn write_epochs(volume: &Volume, directory: &str, epochs: &[(i32, i64
     volume.write_atomically(&path, checkpoint::encode_epochs(epochs).as_bytes())
 }
 
-/// Reads the leader epochs from a partition's directory; `None` if the checkpoint is missing or damaged. Waits for the disk.
+/// Reads the leader epochs from a partition's directory; `None` if the checkpoint is missing or damaged.
+/// Waits for the disk.
 pub(crate) fn read_epochs(volume: &Volume, directory: &str) -> io::Result<Option<Vec<(i32, i64)>>> {
     let bytes = volume.read(&format!("{directory}/{LEADER_EPOCH_CHECKPOINT}"))?;
     Ok(bytes.and_then(|bytes| checkpoint::decode_epochs(&bytes)))

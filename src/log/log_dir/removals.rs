@@ -128,7 +128,8 @@ impl LogDir {
         self.delete_directory(permit, &partition.to_string(), aside, delay_ms)
     }
 
-    /// A log that ends before an election which it has missed may have the only copy of acknowledged records (rule F3).
+    /// A log that ends before an election which it has missed may have the only copy of acknowledged records
+    /// (rule F3).
     fn delete_or_set_aside(&self, partition: &TopicPartition, deletion: Deletion) -> io::Result<()> {
         let Deletion { reason, offsets, delay_ms, missed_election, topic } = deletion;
         let directory = partition.to_string();
@@ -159,8 +160,9 @@ impl LogDir {
 
     /// Renames the directories and removes the partitions from the checkpoints. Idempotent.
     fn remove_all(&self, removals: &[Removal]) -> io::Result<()> {
-        // ORDER: the high watermarks first: a start that finds one without a directory takes the log for lost, and gives its offsets to a new
-        // topic of that name. A full disk must not keep the files that fill it: then this is only done by the last step.
+        // ORDER: the high watermarks first: a start that finds one without a directory takes the log for
+        // lost, and gives its offsets to a new topic of that name. A full disk must not keep the files that
+        // fill it: then this is only done by the last step.
         let _ =
             self.forget_kind(Checkpoint::HighWatermark, removals.iter().map(|removal| &removal.partition));
         for Removal { partition, disposal, .. } in removals {
@@ -172,7 +174,8 @@ impl LogDir {
             self.root_dirty.store(true, Ordering::Release);
         }
         self.sync_root()?;
-        // ORDER: rename first. The other offsets are harmless without a log: the next log of that name waits until they are removed.
+        // ORDER: rename first. The other offsets are harmless without a log: the next log of that name waits
+        // until they are removed.
         self.forget(removals.iter().map(|removal| &removal.partition))
     }
 }

@@ -5,7 +5,8 @@ use tokio::sync::{Notify, oneshot};
 
 use super::LogDir;
 
-/// Receives a value when the logs have all settings that etcd had at the request. It is closed if the broker cannot tell.
+/// Receives a value when the logs have all settings that etcd had at the request. It is closed if the broker
+/// cannot tell.
 pub type Confirmation = oneshot::Receiver<()>;
 
 /// The requests that wait for the broker.

@@ -87,7 +87,10 @@ impl SetAside<'_> {
         write_topic_id(&log_dir.volume, from, self.stray)?;
         rename_to_stray(log_dir, self.partition, self.start, from, note.directory)?;
 
-        warn!(partition = %self.partition, start = %self.start, stray = %self.stray, "records that the leader may lack are set aside: see ketcd topic strays");
+        warn!(
+            partition = %self.partition, start = %self.start, stray = %self.stray,
+            "records that the leader may lack are set aside: see ketcd topic strays"
+        );
         Ok(())
     }
 }
@@ -109,7 +112,8 @@ pub struct Extent {
 }
 
 impl LogDir {
-    /// Whether no operator has removed a renamed stray. Otherwise it causes no further warning. Waits for the disk.
+    /// Whether no operator has removed a renamed stray. Otherwise it causes no further warning. Waits for the
+    /// disk.
     pub fn still_has_stray(&self, name: &str) -> bool {
         let size = self.volume.file_size(name);
         if matches!(size, Ok(None)) {
@@ -125,7 +129,8 @@ impl LogDir {
 
         let start = read_offset(&self.volume, &stray.name, Checkpoint::LogStart).ok().flatten();
         let offsets = start.unwrap_or(0)..UNKNOWN_END;
-        // Among the removals of the partition that has this name now, the deletion of a stray would look like its own.
+        // Among the removals of the partition that has this name now, the deletion of a stray would look like
+        // its own.
         let permit = match partition_of_stray(&stray.name) {
             Some(partition) if matches!(reason, RemovalReason::StrayExpired { .. }) => {
                 self.permit(&partition, reason, offsets)
@@ -141,8 +146,8 @@ impl LogDir {
     }
 }
 
-/// Renames a partition's directory so that another log can use the name, and logs `why`. The old log is kept, with its start offset in the
-/// directory. The rename is not synced.
+/// Renames a partition's directory so that another log can use the name, and logs `why`. The old log is kept,
+/// with its start offset in the directory. The rename is not synced.
 pub(crate) fn keep(
     log_dir: &LogDir,
     partition: &TopicPartition,
@@ -170,7 +175,8 @@ fn rename_to_stray(
     };
     write(Checkpoint::LogStart)?;
 
-    // A topic that adopts it may not be compacted. Its recovery would take the first gap for the end of the log.
+    // A topic that adopts it may not be compacted. Its recovery would take the first gap for the end of the
+    // log.
     let was_cleaned = log_dir.checkpoints.lock().find(Checkpoint::Cleaner, partition).is_some();
     if was_cleaned || read_list(&log_dir.volume, from)?.is_some_and(|(_, rows)| rows.notes.allow_gaps()) {
         write(Checkpoint::Cleaner)?;

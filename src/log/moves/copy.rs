@@ -1,7 +1,7 @@
 //! The copy of a log during a move, in a directory called `<topic>-<partition>.<unique>-future`.
 //!
-//! Bytes below a segment's end never change. A segment that replaces another one (by cleaning or truncation) has another id. So a segment
-//! is copied while it is written, and copied again if it was replaced.
+//! Bytes below a segment's end never change. A segment that replaces another one (by cleaning or truncation)
+//! has another id. So a segment is copied while it is written, and copied again if it was replaced.
 
 use std::collections::BTreeMap;
 use std::io::{self, ErrorKind};
@@ -62,7 +62,8 @@ impl Copy {
         Ok(Self { to: Arc::clone(to), directory, segments: BTreeMap::new(), buffer: Vec::new() })
     }
 
-    /// Writes the partition metadata, and checks that the disk has enough space. Call it before the first [`Copy::catch_up`].
+    /// Writes the partition metadata, and checks that the disk has enough space. Call it before the first
+    /// [`Copy::catch_up`].
     ///
     /// Errors: [`Unusable`]; also if the new log directory already contains a log of that name.
     pub fn prepare(&self, log: &Log) -> Result<(), Unusable> {
@@ -83,8 +84,9 @@ impl Copy {
         segments.iter().map(missing).sum()
     }
 
-    /// Copies what the log has and the copy lacks, and syncs it. Calls `copied` after each chunk with the end offset and the number of
-    /// bytes; an error from it ends the copy. `is_finished`: the active segment takes no more records, and its index files are written.
+    /// Copies what the log has and the copy lacks, and syncs it. Calls `copied` after each chunk with the end
+    /// offset and the number of bytes; an error from it ends the copy. `is_finished`: the active segment
+    /// takes no more records, and its index files are written.
     pub fn catch_up(
         &mut self,
         log: &Log,
@@ -106,7 +108,8 @@ impl Copy {
         Ok(())
     }
 
-    /// Adds the other files of the log. The caller holds the log's writer, and has called [`Log::finish_files`] and [`Copy::catch_up`].
+    /// Adds the other files of the log. The caller holds the log's writer, and has called
+    /// [`Log::finish_files`] and [`Copy::catch_up`].
     pub fn finish(&self, log: &Log) -> Result<(), Stopped> {
         let failed = |error| self.to.write_error("copy of a log", error);
         // The producer state at the log's end.
@@ -230,7 +233,8 @@ impl Copy {
 }
 
 impl LogDir {
-    /// Schedules the deletion of a copy's directory. Renames it immediately, because a restart would resume the move.
+    /// Schedules the deletion of a copy's directory. Renames it immediately, because a restart would resume
+    /// the move.
     pub fn remove_copy(&self, name: &str) {
         let unique = name.strip_suffix(FUTURE_DIRECTORY_SUFFIX).unwrap_or(name);
         let aside = format!("{unique}{DELETE_DIRECTORY_SUFFIX}");

@@ -1,7 +1,8 @@
 //! Moving a log from one log directory of the broker to another while it is in use (KIP-113).
 //!
-//! A thread copies the log, at most as fast as `replica.alter.log.dirs.io.max.bytes.per.second` allows. When few bytes are missing, appends
-//! pause briefly, and the copy replaces the log. Other modules only see that [`Log::directory_id`] changes.
+//! A thread copies the log, at most as fast as `replica.alter.log.dirs.io.max.bytes.per.second` allows. When
+//! few bytes are missing, appends pause briefly, and the copy replaces the log. Other modules only see that
+//! [`Log::directory_id`] changes.
 //!
 //! | file | concept |
 //! |---|---|
@@ -44,7 +45,8 @@ pub enum MoveError {
     /// Kafka: `INVALID_REPLICA_ASSIGNMENT`.
     #[error("log directory {0} is cordoned")]
     Cordoned(PathBuf),
-    /// The partition has no log here yet. Its log will be created in the requested directory. Kafka: `REPLICA_NOT_AVAILABLE`.
+    /// The partition has no log here yet. Its log will be created in the requested directory. Kafka:
+    /// `REPLICA_NOT_AVAILABLE`.
     #[error("the partition has no replica on this broker yet")]
     NoLog,
 }
@@ -123,7 +125,8 @@ impl Move {
         }
     }
 
-    /// Creates the copy's directory on disk, so that the move resumes after a restart. Only the first call has an effect.
+    /// Creates the copy's directory on disk, so that the move resumes after a restart. Only the first call
+    /// has an effect.
     fn begin(&self) -> Result<(), Unusable> {
         let mut beginning = self.beginning.lock();
         if matches!(*beginning, MoveStart::Asked) {

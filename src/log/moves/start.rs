@@ -47,15 +47,25 @@ impl Interrupted {
             let directory = copy.log_dir.path().join(&copy.name);
             match finish(&copy, log_dirs) {
                 Ok(Some(partition)) => {
-                    info!(%partition, directory = %copy.log_dir.path().display(), "the interrupted move of a log is complete");
+                    info!(
+                        %partition, directory = %copy.log_dir.path().display(),
+                        "the interrupted move of a log is complete"
+                    );
                     let topic_id = read_topic_id(&copy.log_dir.volume, &partition.to_string());
                     found.insert(partition, Found { log_dir: copy.log_dir, topic_id, end: None });
                 }
                 Ok(None) => {
-                    error!(directory = %directory.display(), "the copy of a log is older than the log, or its partition is unknown: the copy is not used");
+                    error!(
+                        directory = %directory.display(),
+                        "the copy of a log is older than the log, or its partition is unknown: the copy is \
+                         not used"
+                    );
                 }
                 Err(error) => {
-                    error!(directory = %directory.display(), %error, "the interrupted move of a log cannot be completed");
+                    error!(
+                        directory = %directory.display(), %error,
+                        "the interrupted move of a log cannot be completed"
+                    );
                 }
             }
         }
@@ -94,7 +104,8 @@ fn finish(copy: &Unfinished, log_dirs: &[Arc<LogDir>]) -> io::Result<Option<Topi
     Ok(Some(partition))
 }
 
-/// Whether the log in this directory was used after the copy was made: the disk with the copy was missing at an earlier start.
+/// Whether the log in this directory was used after the copy was made: the disk with the copy was missing at
+/// an earlier start.
 fn is_newer(
     log_dir: &LogDir,
     partition: &TopicPartition,

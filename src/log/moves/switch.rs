@@ -2,16 +2,16 @@
 //!
 //! The steps, and what a restart does after a crash at each. Appends wait meanwhile.
 //!
-//! 1. The copy gets the missing bytes and a note with the log's offsets; everything is synced. *Before the next step: the restart removes
-//!    the copy and begins the move again.*
-//! 2. The copy's directory is renamed from `-future` to `-moved`. *From here on the copy is valid: the restart carries out the remaining
-//!    steps.*
+//! 1. The copy gets the missing bytes and a note with the log's offsets; everything is synced. *Before the
+//!    next step: the restart removes the copy and begins the move again.*
+//! 2. The copy's directory is renamed from `-future` to `-moved`. *From here on the copy is valid: the
+//!    restart carries out the remaining steps.*
 //! 3. The checkpoints of the new log directory get the offsets.
 //! 4. The old directory is renamed and deleted later; then the copy gets the partition's name.
 //! 5. The checkpoints of the old log directory drop the partition.
 //!
-//! If the new log directory fails before step 4, the log continues in the old one, and a file there ([`REFUSED_COPY`]) makes later starts
-//! remove the copy.
+//! If the new log directory fails before step 4, the log continues in the old one, and a file there
+//! ([`REFUSED_COPY`]) makes later starts remove the copy.
 //!
 //! At no time do two directories have the partition's name. Readers keep the maps of the old files (rule S3).
 
@@ -85,7 +85,8 @@ impl MovedLog {
     }
 }
 
-/// A log after step 2 of the switch: its next use carries out the other steps. An error may be temporary, for example a full disk.
+/// A log after step 2 of the switch: its next use carries out the other steps. An error may be temporary, for
+/// example a full disk.
 #[derive(Debug)]
 struct Switch {
     to: Arc<LogDir>,
@@ -95,10 +96,11 @@ struct Switch {
     closed: Closed,
 }
 
-/// Replaces `log` by `copy`, if few bytes are missing and the move was not cancelled. The caller holds the log's writer.
+/// Replaces `log` by `copy`, if few bytes are missing and the move was not cancelled. The caller holds the
+/// log's writer.
 ///
-/// Errors: [`Stopped`]: the log is still in its old directory. After an error in steps 3 to 5, the next use of the log repeats them, unless
-/// the new directory has failed.
+/// Errors: [`Stopped`]: the log is still in its old directory. After an error in steps 3 to 5, the next use
+/// of the log repeats them, unless the new directory has failed.
 pub fn switch(log: &Arc<Log>, state: &mut WriterState, copy: &mut Copy, one: &Move) -> Result<(), Stopped> {
     let writer = log.writer(state)?;
     let segments = log.segments().ok_or(Stopped::Changed)?;
@@ -153,7 +155,10 @@ impl PendingSwitch for Switch {
     fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable> {
         match self.to.check().and_then(|()| self.replace(log)) {
             Err(error) if self.to.check().is_err() && self.refuse_copy(log)? => {
-                warn!(partition = %log.partition(), %error, "the target of a move failed: the log stays where it is");
+                warn!(
+                    partition = %log.partition(), %error,
+                    "the target of a move failed: the log stays where it is"
+                );
             }
             done => done?,
         }
@@ -173,7 +178,8 @@ impl Switch {
         if log_dir.volume.file_size(&log.directory()).map_err(failed)?.is_none() {
             return Ok(false);
         }
-        // ORDER: before the first new record. When the disk works again, a start finds a complete copy, which is outdated.
+        // ORDER: before the first new record. When the disk works again, a start finds a complete copy, which
+        // is outdated.
         let path = format!("{}/{REFUSED_COPY}", log.directory());
         log_dir.volume.write_atomically(&path, self.directory.as_bytes()).map_err(failed)?;
         Ok(true)
@@ -197,7 +203,9 @@ impl Switch {
             to.root_dirty.store(true, Ordering::Release);
             warn!(partition = %log.partition(), %error, "the directory of a moved log is not synced yet");
         } else if let Err(error) = from.forget([log.partition()].into_iter()) {
-            warn!(partition = %log.partition(), %error, "the old directory of a moved log still has its offsets");
+            warn!(
+                partition = %log.partition(), %error, "the old directory of a moved log still has its offsets"
+            );
         } else {
             to.forget_note(log.partition());
         }

@@ -1,4 +1,5 @@
-//! The requested moves of logs between directories, and the thread that runs them. The thread ends when no move is left.
+//! The requested moves of logs between directories, and the thread that runs them. The thread ends when no
+//! move is left.
 
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
@@ -54,7 +55,8 @@ impl Moves {
         Self { left: Mutex::new(left), ..Self::default() }
     }
 
-    /// Removes incomplete copies of an earlier run. The logs are open, so moves that continue have a new copy or get one before this.
+    /// Removes incomplete copies of an earlier run. The logs are open, so moves that continue have a new copy
+    /// or get one before this.
     pub fn remove_old_copies(&self) {
         for (log_dir, name) in self.left.lock().drain(..) {
             let storage = log_dir.storage.clone();
@@ -75,14 +77,16 @@ impl Moves {
         self.requested.lock().preferred.remove(partition)
     }
 
-    /// Moves `log` to `to`; replaces an earlier request. The future completes when the move would continue after a restart.
+    /// Moves `log` to `to`; replaces an earlier request. The future completes when the move would continue
+    /// after a restart.
     pub fn ask(self: &Arc<Self>, log: &Arc<Log>, to: &Arc<LogDir>) -> MaybeFuture<()> {
         let mut requested = self.requested.lock();
         let known = requested.moves.get(log.partition()).filter(|one| Arc::ptr_eq(&one.log, log)).cloned();
         if known.as_ref().is_some_and(|one| Arc::ptr_eq(&one.to, to)) {
             return MaybeFuture::Ready(());
         }
-        // A move that is already switching to its copy cannot be cancelled: the next move begins at its target.
+        // A move that is already switching to its copy cannot be cancelled: the next move begins at its
+        // target.
         let goes_to = known.filter(|one| !one.cancel()).map(|one| Arc::clone(&one.to));
         let (before, begun) = if Arc::ptr_eq(to, &goes_to.unwrap_or_else(|| Arc::clone(&log.log_dir()))) {
             (requested.moves.remove(log.partition()), MaybeFuture::Ready(()))
@@ -163,7 +167,10 @@ impl Moves {
                 info!(%partition, to = %to.display(), bytes, ?elapsed, "log moved");
             }
             Err(Stopped::Cancelled | Stopped::Changed) => {
-                info!(%partition, to = %to.display(), "log not moved: the move was cancelled, or the broker is stopping");
+                info!(
+                    %partition, to = %to.display(),
+                    "log not moved: the move was cancelled, or the broker is stopping"
+                );
             }
             Err(Stopped::Failed(error)) => {
                 error!(%partition, to = %to.display(), %error, "log cannot be moved and stays where it is");
@@ -193,7 +200,8 @@ impl Moves {
                         let done = switch(log, state, &mut copy, &moved);
                         (copy, done)
                     };
-                    // This runs as `Work::Check` because it waits long for the disk, and other logs must not wait for it.
+                    // This runs as `Work::Check` because it waits long for the disk, and other logs must not
+                    // wait for it.
                     let switched = one.log.run_and_wait(Work::Check, work, &self.stop);
                     let Some((same, done)) = switched else { return Err(Stopped::Cancelled) };
                     copy = same;
@@ -212,7 +220,8 @@ impl Moves {
         }
     }
 
-    /// Removes the copy of a failed move. If the broker is stopping, the copy stays, and the next start begins the move again.
+    /// Removes the copy of a failed move. If the broker is stopping, the copy stays, and the next start
+    /// begins the move again.
     fn give_up(&self, copy: Copy) {
         if !self.stop.is_set() {
             copy.discard();

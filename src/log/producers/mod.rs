@@ -1,4 +1,5 @@
-//! The state of idempotent producers in a log: their epochs and last batches (`ProducerStateManager`, KIP-98).
+//! The state of idempotent producers in a log: their epochs and last batches (`ProducerStateManager`,
+//! KIP-98).
 //!
 //! Derived from the log alone (rule T10): appends and recovery both use
 //! [`Producers::record`].
@@ -23,9 +24,10 @@ use self::usage::CountedUsage;
 use super::append_options::{AppendOptions, Origin, VerificationGuard};
 use super::error::AppendError;
 
-/// Batches kept per producer: the most that a client may repeat. Clients have five in flight on a connection, and after an election up to five
-/// more to the new leader before the old one has answered. Kafka keeps five: once the new leader has stored another batch, it refuses the first
-/// one each time the client repeats it. The Java client then gives up after `delivery.timeout.ms`; librdkafka causes a second copy of the records.
+/// Batches kept per producer: the most that a client may repeat. Clients have five in flight on a connection,
+/// and after an election up to five more to the new leader before the old one has answered. Kafka keeps five:
+/// once the new leader has stored another batch, it refuses the first one each time the client repeats it.
+/// The Java client then gives up after `delivery.timeout.ms`; librdkafka causes a second copy of the records.
 const BATCHES: usize = 10;
 /// An id and a pointer, in a table that is half full.
 const TABLE_ENTRY_BYTES: usize = 32;
@@ -46,8 +48,9 @@ pub struct ProducerState {
     pub coordinator_epoch: i32,
     /// Time of the last batch.
     pub last_timestamp: Millis,
-    /// The time of this broker's clock when it processed the last batch. Expiry uses it instead of record timestamps: a mirrored or
-    /// replayed topic has old records, and its producers still need duplicate detection.
+    /// The time of this broker's clock when it processed the last batch. Expiry uses it instead of record
+    /// timestamps: a mirrored or replayed topic has old records, and its producers still need duplicate
+    /// detection.
     pub seen_ms: Millis,
     /// First offset of the open transaction, if any.
     pub transaction_start: Option<i64>,
@@ -139,8 +142,8 @@ impl ProducerState {
 }
 
 impl Producers {
-    /// Checks a batch that is to be appended by the leader of `epoch`; `body` is what follows its header. `Some` is the stored batch that it
-    /// repeats.
+    /// Checks a batch that is to be appended by the leader of `epoch`; `body` is what follows its header.
+    /// `Some` is the stored batch that it repeats.
     pub(super) fn admit(
         &self,
         header: &BatchHeader,
@@ -173,12 +176,12 @@ impl Producers {
         }
     }
 
-    /// Checks the sequence of a client's batch (`ProducerAppendInfo`). `Some` contains the earlier batch that it repeats: then
-    /// nothing must be appended.
+    /// Checks the sequence of a client's batch (`ProducerAppendInfo`). `Some` contains the earlier batch that
+    /// it repeats: then nothing must be appended.
     ///
-    /// An unknown producer may begin with any sequence, because its state may have expired. But if an earlier batch of it was
-    /// refused, it may not begin after the sequence `begins_at` of that batch: otherwise the following batch would be stored first, and the
-    /// refused one could never be stored (KAFKA-14359).
+    /// An unknown producer may begin with any sequence, because its state may have expired. But if an earlier
+    /// batch of it was refused, it may not begin after the sequence `begins_at` of that batch: otherwise the
+    /// following batch would be stored first, and the refused one could never be stored (KAFKA-14359).
     pub fn check(&self, header: &BatchHeader, begins_at: Option<i32>) -> Result<Option<Batch>, AppendError> {
         let first = header.base_sequence;
         let producer = ProducerId(header.producer_id);
@@ -196,7 +199,8 @@ impl Producers {
             return if first == 0 { Ok(None) } else { Err(out_of_order(0)) };
         }
 
-        // Without a batch, the state comes from a marker or a snapshot entry; Kafka's "last sequence" is then -1.
+        // Without a batch, the state comes from a marker or a snapshot entry; Kafka's "last sequence" is then
+        // -1.
         let expected =
             state.batches().last().map_or(0, |batch| batch.last_sequence.wrapping_add(1) & i32::MAX);
         if first == expected {
@@ -208,8 +212,8 @@ impl Producers {
         state.batches().iter().find(repeats).map_or(Err(out_of_order(expected)), |batch| Ok(Some(*batch)))
     }
 
-    /// What the coordinator must confirm before the next transactional batch of a producer (rule T2); `None` if its transaction is open in
-    /// this log.
+    /// What the coordinator must confirm before the next transactional batch of a producer (rule T2); `None`
+    /// if its transaction is open in this log.
     pub fn verification_guard(
         &self,
         producer: Producer,
@@ -222,12 +226,13 @@ impl Producers {
         (!is_open).then_some(VerificationGuard { leader_epoch, last_marker })
     }
 
-    /// Checks a marker of a transaction coordinator (`ProducerAppendInfo.appendEndTxnMarker`). A repeated marker is accepted (rule T7),
-    /// except if its transaction is over and a later one is open.
+    /// Checks a marker of a transaction coordinator (`ProducerAppendInfo.appendEndTxnMarker`). A repeated
+    /// marker is accepted (rule T7), except if its transaction is over and a later one is open.
     ///
-    /// Without a new epoch, the two cannot be distinguished. If a connection fails while a request for a marker is on its way, the marker is
-    /// written again, and the first request may arrive after the next transaction has begun: then it ends that one. Apache Kafka 4.3 has the
-    /// same gap in the older protocol (below transaction version 2, `ProducerAppendInfo.checkProducerEpoch` refuses only lower epochs), and
+    /// Without a new epoch, the two cannot be distinguished. If a connection fails while a request for a
+    /// marker is on its way, the marker is written again, and the first request may arrive after the next
+    /// transaction has begun: then it ends that one. Apache Kafka 4.3 has the same gap in the older protocol
+    /// (below transaction version 2, `ProducerAppendInfo.checkProducerEpoch` refuses only lower epochs), and
     /// KIP-890 closes it with the new epoch.
     fn check_marker(
         &self,
@@ -252,8 +257,9 @@ impl Producers {
         Ok(())
     }
 
-    /// Records a batch that was appended, with its offsets assigned. Batches without a producer id are ignored. `marker` is the record of
-    /// a control batch; `now` is the broker's time. Returns how the batch changes the producer's transaction.
+    /// Records a batch that was appended, with its offsets assigned. Batches without a producer id are
+    /// ignored. `marker` is the record of a control batch; `now` is the broker's time. Returns how the batch
+    /// changes the producer's transaction.
     pub(super) fn record(
         &mut self,
         header: &BatchHeader,
@@ -330,7 +336,8 @@ impl Producers {
         }
     }
 
-    /// Removes producers that last wrote before `before`, unless they have an open transaction. Returns the number of removed ones.
+    /// Removes producers that last wrote before `before`, unless they have an open transaction. Returns the
+    /// number of removed ones.
     pub fn expire(&mut self, before: Millis) -> usize {
         let count = self.entries.len();
         for (_, state) in

@@ -1,11 +1,14 @@
-//! Producer snapshots, in Kafka's file format `<offset>.snapshot` (`ProducerStateManager`, schema `ProducerSnapshot` version 1).
+//! Producer snapshots, in Kafka's file format `<offset>.snapshot` (`ProducerStateManager`, schema
+//! `ProducerSnapshot` version 1).
 //!
-//! Big-endian: version i16 = 1, CRC-32C u32 of all that follows, count i32, and per producer: id i64, epoch i16, last sequence i32,
-//! last offset i64, offset delta i32, timestamp i64, coordinator epoch i32, first offset of the open transaction i64.
+//! Big-endian: version i16 = 1, CRC-32C u32 of all that follows, count i32, and per producer: id i64, epoch
+//! i16, last sequence i32, last offset i64, offset delta i32, timestamp i64, coordinator epoch i32, first
+//! offset of the open transaction i64.
 //!
-//! Kafka stores only the last batch of each producer. When all brokers of a cluster restart together, a client repeats all its batches
-//! in flight, and only the last one would be recognised as a duplicate; the others would fail an idempotent producer. So a recently
-//! active producer has one entry per batch here, oldest first. Kafka accepts such files and uses the last entry.
+//! Kafka stores only the last batch of each producer. When all brokers of a cluster restart together, a
+//! client repeats all its batches in flight, and only the last one would be recognised as a duplicate; the
+//! others would fail an idempotent producer. So a recently active producer has one entry per batch here,
+//! oldest first. Kafka accepts such files and uses the last entry.
 
 use bytes::{Buf as _, BufMut as _};
 use ketcd_base::types::Millis;

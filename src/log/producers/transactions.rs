@@ -1,7 +1,9 @@
-//! Transactions in a log: which ones are undecided, and which ones were aborted (`ProducerStateManager`, `TransactionIndex`).
+//! Transactions in a log: which ones are undecided, and which ones were aborted (`ProducerStateManager`,
+//! `TransactionIndex`).
 //!
-//! Everything here is derived from the batches: a transactional batch opens the transaction of its producer, a marker ends it. Consumers
-//! with `read_committed` read up to the first undecided transaction, and skip the records of the aborted ones.
+//! Everything here is derived from the batches: a transactional batch opens the transaction of its producer,
+//! a marker ends it. Consumers with `read_committed` read up to the first undecided transaction, and skip the
+//! records of the aborted ones.
 
 use std::collections::BTreeSet;
 
@@ -110,8 +112,9 @@ impl OngoingTransactions {
         Self { open_since: open.first().copied(), open, ended: Vec::new() }
     }
 
-    /// The offset since which some transaction has been open at all times; `None` if none is open. Transactions that ended before
-    /// [`OngoingTransactions::new`] are not known, so the true offset may be lower.
+    /// The offset since which some transaction has been open at all times; `None` if none is open.
+    /// Transactions that ended before [`OngoingTransactions::new`] are not known, so the true offset may be
+    /// lower.
     pub fn open_since(&self) -> Option<i64> {
         if self.open.is_empty() { None } else { self.open_since }
     }
@@ -153,7 +156,8 @@ impl OngoingTransactions {
     }
 }
 
-/// Adds the transactions of `segment` that have records in `from..to` to `found`. Returns whether later segments have none.
+/// Adds the transactions of `segment` that have records in `from..to` to `found`. Returns whether later
+/// segments have none.
 pub(crate) fn select(
     segment: &[AbortedTransaction],
     from: i64,

@@ -1,4 +1,5 @@
-//! Counts the states of producers in all logs of this process. They have no limit, because an early eviction would let duplicates in.
+//! Counts the states of producers in all logs of this process. They have no limit, because an early eviction
+//! would let duplicates in.
 
 use std::sync::atomic::{AtomicUsize, Ordering};
 

@@ -1,6 +1,7 @@
 //! Directories, logs and batches for the tests of [`crate`] and of the modules above it.
 //!
-//! What needs the crate `support` is only for the tests of this crate: a package cannot depend on one that is not packaged.
+//! What needs the crate `support` is only for the tests of this crate: a package cannot depend on one that is
+//! not packaged.
 
 pub mod standalone;
 
@@ -68,7 +69,8 @@ impl Fixture {
         Self::in_directory(support::directory())
     }
 
-    /// In a directory in memory. A test cannot see the effect of a real sync, because [`Fixture::crash`] keeps the page cache.
+    /// In a directory in memory. A test cannot see the effect of a real sync, because [`Fixture::crash`]
+    /// keeps the page cache.
     #[cfg(test)]
     pub fn in_memory() -> Self {
         Self::in_directory(support::directory_in_memory())
@@ -122,7 +124,8 @@ impl Fixture {
         self.dirs.as_ref().unwrap()
     }
 
-    /// The faults of a log directory, when the storage threads are idle: a fault must not hit the sync that an earlier step left behind.
+    /// The faults of a log directory, when the storage threads are idle: a fault must not hit the sync that
+    /// an earlier step left behind.
     pub fn faults(&self, directory: usize) -> &Faults {
         self.storage.settle();
         self.dirs().faults(directory).unwrap()
@@ -166,8 +169,8 @@ impl Fixture {
     }
 }
 
-/// Opens log directories without the periodic work, whose rounds follow the system's clock and would come at any step of a test. Tests call
-/// [`LogDirs::housekeep`] instead.
+/// Opens log directories without the periodic work, whose rounds follow the system's clock and would come at
+/// any step of a test. Tests call [`LogDirs::housekeep`] instead.
 pub fn open_dirs(options: LogDirsOptions) -> LogDirs {
     let dirs = LogDirs::open(options).unwrap();
     let housekeeper = dirs.shared.housekeeper.lock().take();
@@ -175,7 +178,8 @@ pub fn open_dirs(options: LogDirsOptions) -> LogDirs {
     dirs
 }
 
-/// Waits until the log is open and no storage thread has its writer. The result of a job arrives shortly before that.
+/// Waits until the log is open and no storage thread has its writer. The result of a job arrives shortly
+/// before that.
 #[cfg(test)]
 pub fn wait_for_writer(log: &Log) {
     eventually_blocking("the writer is free", || log.with_open_writer(|_| ()).is_some());
@@ -251,7 +255,8 @@ pub struct Consumed {
     pub leader_epoch: i32,
 }
 
-/// Reads the records from `from` to `end` in reads of `max_bytes` with the cursor, and checks every batch as a consumer does.
+/// Reads the records from `from` to `end` in reads of `max_bytes` with the cursor, and checks every batch as
+/// a consumer does.
 pub fn consume(log: &Arc<Log>, from: i64, end: i64, max_bytes: usize) -> Vec<Consumed> {
     let mut consumed = Vec::new();
     let mut next = from;

@@ -111,7 +111,8 @@ fn link_segments(old: &Fixture, new: &Fixture) {
     }
 }
 
-/// Appends a record at offset 50 to the last segment, as Apache Kafka does. It does not replace a file that has other names.
+/// Appends a record at offset 50 to the last segment, as Apache Kafka does. It does not replace a file that
+/// has other names.
 fn append_in_place(old: &Fixture) {
     let mut files = contents(&old.path()).into_keys();
     let last = files.rfind(|path| path.extension().is_some_and(|extension| extension == "log")).unwrap();

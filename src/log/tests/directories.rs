@@ -49,7 +49,8 @@ fn files_of_log_directory_have_kafka_format() {
     assert_eq!(fs::read(fixture.file("00000000000000000000.timeindex")).unwrap().len(), 12);
 }
 
-/// Creates a log of `t-0` with log start offset 1 and one record, then stops the broker cleanly or crashes it.
+/// Creates a log of `t-0` with log start offset 1 and one record, then stops the broker cleanly or crashes
+/// it.
 fn leave_log(fixture: &mut Fixture, clean: bool) {
     let log = fixture.log(config());
     append_ok(&log, batch(NOW, &[b"deleted"]));
@@ -103,7 +104,8 @@ fn log_of_another_topic_id_is_kept_as_stray() {
         let log = open_new(&fixture);
         assert_eq!(log.log_end_offset(), at(0));
         append_ok(&log, batch(NOW, &[b"new"]));
-        // The stray survives a restart and the deletion of the new log. The new log does not get the stray's offsets.
+        // The stray survives a restart and the deletion of the new log. The new log does not get the stray's
+        // offsets.
         drop(log);
         fixture.crash();
         fixture.open();

@@ -145,8 +145,8 @@ impl SmallDisk {
         &self.log
     }
 
-    /// Makes the active segment's file longer than its records, and lets another program use the space that the log has not written yet, but
-    /// for `left` bytes. Returns the segment and the program's file.
+    /// Makes the active segment's file longer than its records, and lets another program use the space that
+    /// the log has not written yet, but for `left` bytes. Returns the segment and the program's file.
     fn use_unwritten_space(&self, fixture: &Fixture, left: usize) -> (Arc<Segment>, PathBuf) {
         fixture.storage.settle();
         let segment = self.log().segments().unwrap()[0].clone();
@@ -180,7 +180,8 @@ fn segments_reserve_their_space_on_a_nearly_full_disk() {
     let mut fixture = Fixture::new();
     let Some(disk) = SmallDisk::mount(&mut fixture, 100_000) else { return };
     append_ok(disk.log(), batch(NOW, &[&[1; 50_000]]));
-    // This one does not fit into the file. Whether a smaller one extends it depends on the thread that appends it.
+    // This one does not fit into the file. Whether a smaller one extends it depends on the thread that
+    // appends it.
     append_ok(disk.log(), batch(NOW, &[&[1; 30_000]]));
     fixture.storage.settle();
     let file = std::fs::metadata(disk.mounted.path().join("t-0/00000000000000000000.log")).unwrap();
@@ -247,8 +248,8 @@ fn sync_after_a_deletion_does_not_take_directory_offline() {
     assert_eq!(fixture.dirs().directories()[0].failed, None);
 }
 
-/// Runs `work` on a log of 20 records, with a disk that is full after some steps: after none, one, and so on, until
-/// `work` succeeds. `check` then gets the same log, with space on the disk.
+/// Runs `work` on a log of 20 records, with a disk that is full after some steps: after none, one, and so on,
+/// until `work` succeeds. `check` then gets the same log, with space on the disk.
 fn with_full_disk_at_any_step(
     segment_bytes: u32,
     work: impl Fn(&Arc<Log>) -> bool,

@@ -1,4 +1,5 @@
-//! The guards of logs and their directories. Each test fails without its guard; the simulation has only a model of a log.
+//! The guards of logs and their directories. Each test fails without its guard; the simulation has only a
+//! model of a log.
 
 use std::fs;
 use std::sync::{Arc, Barrier};
@@ -13,7 +14,8 @@ use crate::format::file_names::{CLEAN_SHUTDOWN, RUN_MARKER};
 use crate::testing::*;
 use crate::{AppendError, AppendOptions, Storage, Unusable};
 
-/// Waits until the two threads of a fixture for `work` have done their queued jobs. Other work may stay blocked.
+/// Waits until the two threads of a fixture for `work` have done their queued jobs. Other work may stay
+/// blocked.
 fn finish_queued(storage: &Storage, work: Work) {
     let all = Arc::new(Barrier::new(3));
     for all in [Arc::clone(&all), Arc::clone(&all)] {

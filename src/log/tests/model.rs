@@ -1,5 +1,5 @@
-//! Compares the log with a simple model: random operations, including clean shutdowns, crashes and torn tails. The invariants are
-//! checked after each.
+//! Compares the log with a simple model: random operations, including clean shutdowns, crashes and torn
+//! tails. The invariants are checked after each.
 
 use std::collections::HashMap;
 use std::fs::OpenOptions;
@@ -37,7 +37,8 @@ enum Op {
 
 fn op() -> impl Strategy<Value = Op> {
     prop_oneof![
-        8 => (1usize..4, 1usize..600, 0usize..5).prop_map(|(records, size, codec)| Op::Append { records, size, codec }),
+        8 => (1usize..4, 1usize..600, 0usize..5)
+            .prop_map(|(records, size, codec)| Op::Append { records, size, codec }),
         4 => (0i64..3, 1usize..4).prop_map(|(producer, records)| Op::AppendIdempotent { producer, records }),
         3 => (0i64..3, 0usize..5).prop_map(|(producer, back)| Op::RepeatIdempotent { producer, back }),
         4 => any::<u8>().prop_map(|part| Op::Commit { part }),
@@ -144,8 +145,8 @@ impl Run {
             assert!(matches!(error, Unusable::EndMissing { .. }), "{error}");
             self.log.accept_damage(None).wait_blocking().unwrap();
         }
-        // The owner of a log with one replica commits everything; this test commits the value from before the restart. The log may
-        // have a higher one from its checkpoint.
+        // The owner of a log with one replica commits everything; this test commits the value from before the
+        // restart. The log may have a higher one from its checkpoint.
         self.model.committed = self.log.update_high_watermark(at(self.model.committed)).get();
     }
 
@@ -290,7 +291,8 @@ impl Run {
         self.model.truncate(end);
         assert_eq!(self.model.end, end, "cut at a batch boundary");
         if end == self.model.start {
-            // Whether the remaining records reached the log start offset depends on the log: if not, it restarted there.
+            // Whether the remaining records reached the log start offset depends on the log: if not, it
+            // restarted there.
             let known = self.log.producers().wait_blocking().unwrap();
             self.model.producers.retain(|id, _| known.iter().any(|entry| entry.producer_id.get() == *id));
         }

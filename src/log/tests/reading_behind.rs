@@ -1,4 +1,5 @@
-//! Readers that are behind: records are loaded and checked ahead, and may be sent from their file. What a reader has got never changes.
+//! Readers that are behind: records are loaded and checked ahead, and may be sent from their file. What a
+//! reader has got never changes.
 
 use std::fs::File;
 use std::io::{Read as _, Write as _};
@@ -261,7 +262,8 @@ fn uncommitted_records_of_a_stalled_follower_survive_a_truncation_and_a_roll() {
     let expected = held.to_vec();
     log.truncate_to(at(1)).wait_blocking().unwrap();
     append_values(&log, "b", 1);
-    // This cuts the file before the bytes that are held. If it were their file, touching them would end the process.
+    // This cuts the file before the bytes that are held. If it were their file, touching them would end the
+    // process.
     roll(&log);
     assert!(held == expected, "the bytes have changed");
 }

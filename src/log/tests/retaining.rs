@@ -125,7 +125,8 @@ fn files_of_deleted_records_stay_until_the_next_retention_check_or_the_end() {
     log.delete_records_before(at(5), "a test").wait_blocking().unwrap();
     assert_eq!(log.first_segment_offset(), Some(at(0)), "nor are old records deleted");
 
-    // The records are young, and topics with compaction keep old ones: the check finds the files nevertheless.
+    // The records are young, and topics with compaction keep old ones: the check finds the files
+    // nevertheless.
     log.update_config(Arc::new(TopicConfig { cleanup_delete: false, cleanup_compact: true, ..config }));
     housekeep(&fixture, &log);
     assert_eq!((log.first_segment_offset(), log.log_start_offset()), (Some(at(4)), at(5)));

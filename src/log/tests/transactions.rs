@@ -27,7 +27,8 @@ fn aborted(log: &Arc<Log>, from: i64, to: i64) -> Vec<AbortedTransaction> {
     log.aborted_transactions(at(from), at(to)).wait_blocking().unwrap()
 }
 
-/// Values below the last stable offset that the Java consumer returns (`CompletedFetch`), with reads that begin at `from`.
+/// Values below the last stable offset that the Java consumer returns (`CompletedFetch`), with reads that
+/// begin at `from`.
 pub(super) fn committed(log: &Arc<Log>, from: i64) -> Vec<String> {
     let end = log.last_stable_offset().get();
     let mut waiting = aborted(log, from, end);
@@ -51,7 +52,8 @@ pub(super) fn committed(log: &Arc<Log>, from: i64) -> Vec<String> {
     values
 }
 
-/// Producer 5 aborts two transactions and commits one, producer 6 commits one around them; each batch is in a segment of its own.
+/// Producer 5 aborts two transactions and commits one, producer 6 commits one around them; each batch is in a
+/// segment of its own.
 pub(super) fn fill(log: &Arc<Log>) {
     data(log, 6, 0, &[("k", Some("a"))]);
     seal(log);
@@ -196,7 +198,8 @@ fn open_transaction_limits_reads_after_a_clean_stop() {
     assert_eq!(committed(&log, 0), ["plain", "open"]);
 }
 
-/// The version without transactions keeps producer snapshots, but does not store the first undecided offset at its stop.
+/// The version without transactions keeps producer snapshots, but does not store the first undecided offset
+/// at its stop.
 #[test]
 fn open_transaction_limits_reads_after_a_version_without_transactions_ran() {
     let mut fixture = Fixture::new();

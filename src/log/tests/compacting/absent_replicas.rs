@@ -238,8 +238,8 @@ fn slow_copies_end_although_tombstones_expire_all_the_time() {
     assert_eq!((replicas.cuts.len(), replicas.logs[0].removed_end() > at(0)), (0, true));
 }
 
-/// Lets the replicas 0 and 2 compact their logs this often. Seven times take so long that a copying follower is absent, and that all tombstones
-/// and markers expire.
+/// Lets the replicas 0 and 2 compact their logs this often. Seven times take so long that a copying follower
+/// is absent, and that all tombstones and markers expire.
 fn clean_both(replicas: &mut Replicas, times: usize) {
     for _ in 0..times {
         replicas.run_all(&[Step::CatchUp(2), Step::Clean]);
@@ -363,7 +363,9 @@ proptest! {
     }
 
     #[test]
-    fn copy_from_changing_leaders_ends_with_their_keys(steps in proptest::collection::vec(steps_during_copy(), 20..60)) {
+    fn copy_from_changing_leaders_ends_with_their_keys(
+        steps in proptest::collection::vec(steps_during_copy(), 20..60),
+    ) {
         let mut replicas = Replicas::new();
         replicas.run_all(&steps.concat());
         replicas.check_all();

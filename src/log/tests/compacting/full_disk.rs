@@ -22,7 +22,8 @@ fn offsets(log: &Arc<Log>) -> Vec<i64> {
     survivors(log).iter().map(|kept| kept.offset).collect()
 }
 
-/// A segment that does not fit and has the key `gone`, one with its tombstone, and some with replaced values of `k`.
+/// A segment that does not fit and has the key `gone`, one with its tombstone, and some with replaced values
+/// of `k`.
 fn fill(log: &Arc<Log>) {
     put(log, &[("stays", Some(&large())), ("gone", Some("1"))]);
     roll(log);

@@ -1,5 +1,5 @@
-//! Compares compaction with a simple model: random batches of all codecs, cleanings, crashes during cleanings, restarts. The
-//! invariants are checked after each.
+//! Compares compaction with a simple model: random batches of all codecs, cleanings, crashes during
+//! cleanings, restarts. The invariants are checked after each.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -27,7 +27,8 @@ fn op() -> impl Strategy<Value = Op> {
     let value = prop_oneof![1 => Just(None), 3 => (0u16..150).prop_map(Some)];
     let pairs = prop::collection::vec((0u8..8, value), 1..6);
     prop_oneof![
-        10 => (pairs, 0usize..5, prop::option::of(0i64..3)).prop_map(|(pairs, codec, producer)| Op::Append { pairs, codec, producer }),
+        10 => (pairs, 0usize..5, prop::option::of(0i64..3))
+            .prop_map(|(pairs, codec, producer)| Op::Append { pairs, codec, producer }),
         4 => Just(Op::Commit),
         1 => Just(Op::Roll),
         4 => Just(Op::Clean),

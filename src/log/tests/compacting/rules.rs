@@ -204,7 +204,10 @@ fn records_without_keys_are_rejected_and_old_ones_removed() {
         let refused = append_with(&log, keyless(codec)).unwrap_err();
         let reason = RecordRefusal::NoKey;
         assert!(
-            matches!(&refused, AppendError::RefusedRecords(records) if **records == [RefusedRecord { index: 1, reason }]),
+            matches!(
+                &refused,
+                AppendError::RefusedRecords(records) if **records == [RefusedRecord { index: 1, reason }]
+            ),
             "{codec:?}: {refused}"
         );
     }

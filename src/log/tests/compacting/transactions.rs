@@ -9,7 +9,8 @@ pub fn data(log: &Arc<Log>, producer: i64, sequence: i32, pairs: &[Pair<'_>]) ->
     append_raw(log, plain().producer(producer, 0, sequence).attributes(TRANSACTIONAL), pairs)
 }
 
-/// Appends a marker as Kafka's coordinator does: key version 0 and type, value version 0 and coordinator epoch.
+/// Appends a marker as Kafka's coordinator does: key version 0 and type, value version 0 and coordinator
+/// epoch.
 pub fn marker(log: &Arc<Log>, producer: i64, commits: bool) -> i64 {
     let end = log.log_end_offset().get();
     let mut builder = plain().producer(producer, 0, -1).attributes(TRANSACTIONAL | CONTROL);

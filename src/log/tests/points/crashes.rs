@@ -1,4 +1,5 @@
-//! Kills and power failures at any write: a log that resumes at a point equals one that is rebuilt from its batches alone.
+//! Kills and power failures at any write: a log that resumes at a point equals one that is rebuilt from its
+//! batches alone.
 
 use bytes::Bytes;
 use ketcd_base::sys::Volume;
@@ -112,7 +113,8 @@ impl History {
         marker.build()
     }
 
-    /// Loses parts of the files that are not synced: records from the stored recovery point on, indexes, snapshots and the list.
+    /// Loses parts of the files that are not synced: records from the stored recovery point on, indexes,
+    /// snapshots and the list.
     fn lose_power(&mut self) {
         self.fixture.reboot();
         let checkpoints = OffsetCheckpoints::read(&Volume::open(&self.fixture.path()).unwrap()).unwrap();

@@ -37,7 +37,8 @@ fn recovered(fixture: &mut Fixture, config: TopicConfig) -> Arc<Log> {
     log
 }
 
-/// Appends batches of equal size with one record, whose timestamp is its offset after [`NOW`]. No point is left out.
+/// Appends batches of equal size with one record, whose timestamp is its offset after [`NOW`]. No point is
+/// left out.
 fn fill(log: &Arc<Log>, count: i64) {
     for _ in 0..count {
         append_ok(log, batch(NOW + log.log_end_offset().get(), &[&[7; 100]]));
@@ -50,7 +51,8 @@ fn offset_at_time(log: &Arc<Log>, timestamp: i64) -> Option<i64> {
     found.map(|found| found.offset.get())
 }
 
-/// Runs `operation` while the beginning of the first segment, after its first header, is garbage. A scan would stop there.
+/// Runs `operation` while the beginning of the first segment, after its first header, is garbage. A scan
+/// would stop there.
 fn without_first_batches<T>(fixture: &mut Fixture, operation: impl FnOnce(&mut Fixture) -> T) -> T {
     use std::os::unix::fs::FileExt as _;
 

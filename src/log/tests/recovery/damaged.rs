@@ -105,7 +105,8 @@ fn log_that_ends_below_its_high_watermark_is_offline_until_damage_is_accepted() 
 fn valid_batches_after_a_flipped_bit_are_truncated_only_if_damage_is_accepted() {
     for synced in [false, true] {
         let (mut fixture, ends) = crashed(synced);
-        // Flips a bit in the batch's offset, length, magic byte and record; synced batches are not read again.
+        // Flips a bit in the batch's offset, length, magic byte and record; synced batches are not read
+        // again.
         for place in [3, 11, 16, 70].into_iter().filter(|place| *place != 70 || !synced) {
             flip(&fixture, ends[4] + place);
             let before = fs::read(fixture.file(LOG)).unwrap();

@@ -182,8 +182,8 @@ fn formerly_compacted_log_that_becomes_a_stray_without_the_checkpoint_can_be_ado
     assert_eq!(texts(&adopted), expected);
 }
 
-/// A stopped log with aborted transactions whose segments no list describes, as after an adoption or an upgrade from 0.5.0. The active segment
-/// has an abort marker too.
+/// A stopped log with aborted transactions whose segments no list describes, as after an adoption or an
+/// upgrade from 0.5.0. The active segment has an abort marker too.
 fn log_without_list() -> Fixture {
     let mut fixture = registered();
     let log = fixture.log(rolling());

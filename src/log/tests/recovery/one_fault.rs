@@ -1,6 +1,8 @@
-//! The table for an only replica: each file × fault × kind of topic × how the broker has stopped (rules S6, S8, S9).
+//! The table for an only replica: each file × fault × kind of topic × how the broker has stopped
+//! (rules S6, S8, S9).
 //!
-//! A consumer gets the original records, except those that the broker names. The repair names the same ones, and a second finds nothing.
+//! A consumer gets the original records, except those that the broker names. The repair names the same ones,
+//! and a second finds nothing.
 
 use std::fs;
 use std::ops::Range;

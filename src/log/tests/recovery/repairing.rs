@@ -59,7 +59,8 @@ impl Files {
         self.missing_in(self.repaired(damage))
     }
 
-    /// Damages and repairs the log, and returns its batches. The old files must be kept, and a second repair must find nothing.
+    /// Damages and repairs the log, and returns its batches. The old files must be kept, and a second repair
+    /// must find nothing.
     fn repaired(&self, damage: impl FnOnce(&mut Batches)) -> Vec<u8> {
         let path = |base: &usize| self.directory.path().join(format!("t-0/{base:020}.log"));
         let mut batches = self.intact.clone();

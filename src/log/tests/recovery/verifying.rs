@@ -24,7 +24,8 @@ fn value(offset: i64) -> Vec<u8> {
     vec![b'a' + u8::try_from(offset).unwrap(); 300]
 }
 
-/// Writes a log of nine records, two per segment, then closes or crashes it. Everything is synced and in the checkpoints.
+/// Writes a log of nine records, two per segment, then closes or crashes it. Everything is synced and in the
+/// checkpoints.
 fn leave_log(fixture: &mut Fixture, clean: bool) {
     let log = fixture.log(small_segments());
     for at in 0..RECORDS {
@@ -42,8 +43,8 @@ fn segment(fixture: &Fixture, base: i64) -> PathBuf {
     fixture.file(&format!("{base:020}.log"))
 }
 
-/// Reads like a consumer, from `from` until an error or the end. Panics if a value is wrong or a record is skipped. Returns the next offset
-/// and the error.
+/// Reads like a consumer, from `from` until an error or the end. Panics if a value is wrong or a record is
+/// skipped. Returns the next offset and the error.
 fn read_from(log: &Arc<Log>, from: i64) -> (i64, Option<ReadError>) {
     let mut next = from;
     let mut cursor = None;

@@ -50,7 +50,8 @@ fn follower_keeps_offset_gaps_of_compacted_leader() {
         assert_eq!(log.log_end_offset(), at(92));
         log.flush().wait_blocking().unwrap();
         drop(log);
-        // A gap is not damage, although this log was never compacted and its topic may not be compacted any more.
+        // A gap is not damage, although this log was never compacted and its topic may not be compacted any
+        // more.
         fixture.crash();
         std::fs::remove_file(fixture.file("leader-epoch-checkpoint")).unwrap();
         let log = reopened(&mut fixture, config.clone());
@@ -398,7 +399,8 @@ fn high_watermark_is_restored_from_checkpoint_up_to_log_end() {
     assert_eq!(text, "0\n1\nt 0 2\n", "new records at these offsets are not committed after another crash");
 }
 
-/// After an unclean election, new records replace committed ones at the same offsets. They are not committed yet.
+/// After an unclean election, new records replace committed ones at the same offsets. They are not committed
+/// yet.
 #[test]
 fn truncation_lowers_high_watermark_checkpoint() {
     for begins_anew in [false, true] {

@@ -1,4 +1,5 @@
-//! Compressed batches are validated before they are stored: an invalid one would stop every consumer that reads it.
+//! Compressed batches are validated before they are stored: an invalid one would stop every consumer that
+//! reads it.
 
 use std::io::Write as _;
 use std::sync::Arc;
