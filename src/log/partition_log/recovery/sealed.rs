@@ -5,7 +5,6 @@ use std::sync::Arc;
 
 use ketcd_base::sys::Volume;
 use ketcd_base::warn;
-use ketcd_protocol::records::batch::BatchHeader;
 
 use crate::format::file_names::SegmentFile;
 use crate::format::index;
@@ -15,6 +14,7 @@ use crate::segment::Segment;
 use crate::segment::holes::Hole;
 use crate::segment::judge::judge;
 use crate::segment::list::Rows;
+use crate::segment::raw_batches::header_at;
 use crate::segment::scan::{Scan, map_segment, next_position};
 
 /// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
@@ -101,7 +101,7 @@ fn start_of_foreign(volume: &Arc<Volume>, directory: &str, base: i64, end: i64) 
     let map = map_segment(volume, directory, base)?;
     let mut position = index::last_position_before(volume, directory, base, map.len(), end)?;
     let mut next = None;
-    while let Ok(header) = BatchHeader::parse(map.get(position as usize..map.len()).unwrap_or_default()) {
+    while let Some(header) = header_at(&map, position) {
         if header.base_offset >= end {
             return Ok((next == Some(end)).then_some(position));
         }

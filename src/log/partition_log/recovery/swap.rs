@@ -69,7 +69,7 @@ pub fn swap(
         return Err(Unusable::Closed);
     };
 
-    let end = sources.last().map_or(cleaned.end.base_offset, |last| last.end_offset()).min(keys_end.get());
+    let end = last_of(sources).end_offset().min(keys_end.get());
     let permit = log.permit(RemovalReason::Compaction { keys_end }, cleaned.end.base_offset..end)?;
     if let Err(error) = prepare(log, sources, cleaned) {
         discard(log, cleaned.end.base_offset);
@@ -96,9 +96,14 @@ fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segmen
     (is_same && !after.is_empty()).then(|| (before.to_vec(), after.to_vec()))
 }
 
+/// Returns the last of the segments that a swap replaces. Call it only after [`surroundings`] has found them.
+fn last_of(sources: &[Arc<Segment>]) -> &Segment {
+    sources.last().expect("`surroundings` refuses a swap without sources")
+}
+
 /// Steps 1 and 2, up to the rename that commits the swap.
 fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std::io::Result<()> {
-    let end = sources.last().map_or(cleaned.end.base_offset, |last| last.base_offset());
+    let end = last_of(sources).base_offset();
     let remove_rows =
         |rows: &mut Rows| rows.retain(|row| !(cleaned.end.base_offset..=end).contains(&row.end.base_offset));
     // ORDER: `removed_end` is on the disk before a tombstone or a marker leaves it (rule F9).
@@ -137,7 +142,7 @@ fn commit(
     let directory = log.directory();
     // ORDER: the swap is synced before an old file is removed.
     volume.sync_directory(&directory)?;
-    let end_offset = sources.last().map_or(cleaned.end.base_offset, |last| last.end_offset());
+    let end_offset = last_of(sources).end_offset();
     let stored = IndexSums { offsets: FileSum::of(&cleaned.index), times: FileSum::of(&cleaned.times) };
     let found = Scan { end: cleaned.end, stored, ..Scan::of_empty(cleaned.end.base_offset) };
     let segment = Arc::new(Segment::sealed_after(found, end_offset));

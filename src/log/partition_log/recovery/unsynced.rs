@@ -57,7 +57,7 @@ pub(super) fn recover_segments(
     };
 
     for (at, base) in bases.iter().copied().enumerate().skip(first) {
-        let later = bases.get(at + 1..).unwrap_or_default();
+        let later = bases.get(at + 1..).expect("`at` is an index of `bases`");
         let next = later.first().copied();
         if let Some(next) = next {
             remove_foreign_batches(log, base, next)?;

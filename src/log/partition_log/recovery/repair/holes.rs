@@ -7,12 +7,12 @@ use std::sync::Arc;
 use ketcd_base::sys::Volume;
 use ketcd_base::types::TopicPartition;
 
+use super::list_files;
 use crate::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log_dir::on_disk::read_list;
 use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite, judge, judge_border};
 use crate::segment::list::Rows;
-use crate::segment::listing::Listing;
 use crate::segment::scan::{Scan, map_segment};
 
 /// Finds the holes of the log in the directory `partition` of a log directory. Reads the whole log. With `allows_gaps`, it counts as
@@ -21,7 +21,7 @@ pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Re
     // ORDER: before the segments, which a running broker may extend during a dry run.
     let checkpoints = OffsetCheckpoints::read(volume)?;
     let rows = read_list(volume, partition)?.map(|(_, rows)| rows).unwrap_or_default();
-    let listing = Listing::read(volume, partition)?.unwrap_or_default();
+    let listing = list_files(volume, partition)?;
 
     let name = TopicPartition::from_directory_name(partition);
     let checkpoint = |kind| checkpoints.find(kind, name.as_ref()?);

@@ -7,15 +7,15 @@ use std::sync::Arc;
 use ketcd_base::types::MaybeFuture;
 
 use super::holes::holes_in;
-use super::{Patch, apply, patches};
+use super::{Patch, apply, list_files, patches};
 use crate::background::io_threads::Work;
 use crate::error::Unusable;
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::SegmentList;
 use crate::removal_reason::RemovalReason;
+use crate::segment::Segment;
 use crate::segment::holes::Hole;
 use crate::segment::judge::{Evidence, LastWrite};
-use crate::segment::listing::Listing;
 
 impl Log {
     /// Gives up the records in `holes`, as `ketcd log repair` does. Returns the patches; none if their segments have other holes too.
@@ -24,7 +24,9 @@ impl Log {
             let failed = |error| log.log_dir().write_error("repair", error);
             log.writer(state)?;
             log.write_epochs()?;
-            let patches = log.patches_for(&holes).map_err(failed)?;
+
+            let segments = log.segments().ok_or(Unusable::Closed)?;
+            let patches = log.patches_for(&segments, &holes).map_err(failed)?;
             if patches.is_empty() {
                 return Ok(patches);
             }
@@ -32,7 +34,6 @@ impl Log {
                 log.permit(RemovalReason::Damage, patch.hole.lost_offsets())?;
             }
 
-            let segments = log.segments().unwrap_or_default();
             let others = log.holes();
             log.close_now(state)?;
             let applied = {
@@ -51,11 +52,11 @@ impl Log {
         })
     }
 
-    fn patches_for(&self, holes: &[Hole]) -> io::Result<Vec<Patch>> {
+    fn patches_for(&self, segments: &[Arc<Segment>], holes: &[Hole]) -> io::Result<Vec<Patch>> {
         let log_dir = self.log_dir();
         let directory = self.directory();
         let rows = SegmentList::read(&self.location())?;
-        let bases = Listing::read(&log_dir.volume, &directory)?.unwrap_or_default().bases;
+        let bases = list_files(&log_dir.volume, &directory)?.bases;
 
         // Zeros follow the batches of the active segment.
         let known_end = self.log_end_offset().get();
@@ -65,7 +66,6 @@ impl Log {
         };
         let found = holes_in(&log_dir.volume, &directory, &bases, evidence, is_chosen)?;
 
-        let segments = self.segments().unwrap_or_default();
         let segment_of = |hole: &Hole| segments.iter().find(|segment| segment.base_offset() == hole.segment);
         let is_named =
             |offset| holes.iter().any(|hole| (hole.offsets.start..=hole.offsets.end).contains(&offset));

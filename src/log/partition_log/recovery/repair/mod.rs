@@ -6,8 +6,10 @@
 mod holes;
 mod in_service;
 mod patches;
+#[cfg(test)]
+mod tests;
 
-use std::io;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -19,6 +21,7 @@ use crate::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log_dir::gate;
 use crate::log_dir::on_disk::read_list;
 use crate::producers::transactions::encode_index;
+use crate::segment::listing::Listing;
 use crate::segment::scan::map_segment;
 
 /// Suffix of the old file of a repaired segment. After another repair, a number follows.
@@ -32,7 +35,7 @@ const COPY_BYTES: usize = 1 << 20;
 /// crash each segment is old or new, and the repair may be repeated.
 pub fn apply(volume: &Arc<Volume>, partition: &str, patches: &[Patch]) -> io::Result<()> {
     for of_segment in patches.chunk_by(|one, other| one.hole.segment == other.hole.segment) {
-        let Some(last) = of_segment.last() else { continue };
+        let last = of_segment.last().expect("a chunk is never empty");
         let base = last.hole.segment;
         let offsets = base..last.hole.offsets.end.max(base + 1);
         remove_rows(volume, partition, offsets.clone())?;
@@ -120,12 +123,28 @@ fn free_name(volume: &Volume, path: String) -> io::Result<String> {
 
 /// Appends a part of a segment to `output`, which ends at `end`.
 pub(crate) fn copy(map: &Map, range: Range<usize>, output: &DataFile, end: &mut u64) -> io::Result<()> {
+    if range.start.max(range.end) > map.len() {
+        return Err(outside_of_segment(map, &range));
+    }
+
     for from in range.clone().step_by(COPY_BYTES) {
         let piece = from..(from + COPY_BYTES).min(range.end);
         map.populate(piece.clone())?;
-        let bytes = map.get(piece).unwrap_or_default();
+        let bytes = map.get(piece).expect("the range lies within the map");
         output.write_at(bytes, *end)?;
         *end += bytes.len() as u64;
     }
     Ok(())
+}
+
+/// Returns the error for a segment file that is too short for `range`, for example because it was cut after its holes were found.
+fn outside_of_segment(map: &Map, range: &Range<usize>) -> io::Error {
+    let message = format!("the bytes {range:?} are outside of a segment file of {} bytes", map.len());
+    io::Error::new(ErrorKind::UnexpectedEof, message)
+}
+
+/// Lists the files of a log. A missing directory is an error, so that it cannot pass for a log without holes.
+fn list_files(volume: &Volume, partition: &str) -> io::Result<Listing> {
+    let missing = || io::Error::new(ErrorKind::NotFound, format!("the directory {partition} is missing"));
+    Listing::read(volume, partition)?.ok_or_else(missing)
 }

@@ -10,6 +10,7 @@ use ketcd_base::types::{Millis, Producer, ProducerEpoch, ProducerId};
 use ketcd_protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::marker::EndMarker;
 
+use super::{list_files, outside_of_segment};
 use crate::format::empty::empty_batches;
 use crate::format::file_names::SegmentFile;
 use crate::format::leader_epochs::Epochs;
@@ -18,7 +19,6 @@ use crate::log_dir::on_disk::read_list;
 use crate::producers::transactions::{AbortedTransaction, decode_index};
 use crate::producers::{Producers, snapshot};
 use crate::segment::holes::{Hole, HoleKind};
-use crate::segment::listing::Listing;
 use crate::segment::scan::{ScanOptions, map_segment, scan_from};
 
 /// A hole, and the batches that replace it.
@@ -34,10 +34,10 @@ pub struct Patch {
 pub fn patches(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<Vec<Patch>> {
     let mut patches = Vec::new();
     for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
-        let base = of_segment.first().map_or(0, |first| first.segment);
+        let last = of_segment.last().expect("a chunk is never empty");
+        let base = last.segment;
         let map = if_present(map_segment(volume, partition, base))?;
-        let end = of_segment.last().map_or(base, |last| last.offsets.end);
-        let (aborted, _) = read_aborted(volume, partition, base..end)?;
+        let (aborted, _) = read_aborted(volume, partition, base..last.offsets.end)?;
         let mut state = LogState::at_segment(volume, partition, base, aborted)?;
 
         let mut position = 0;
@@ -62,7 +62,7 @@ pub(super) fn read_aborted(
     partition: &str,
     offsets: Range<i64>,
 ) -> io::Result<(Vec<AbortedTransaction>, Vec<i64>)> {
-    let mut missing = Vec::from_iter(Listing::read(volume, partition)?.unwrap_or_default().aborted);
+    let mut missing = Vec::from_iter(list_files(volume, partition)?.aborted);
     missing.retain(|base| offsets.start < *base && *base < offsets.end);
 
     let mut aborted = Vec::new();
@@ -116,7 +116,8 @@ impl LogState {
         let lost = hole.lost_offsets();
         let contents = match map {
             Some(map) if hole.kind == HoleKind::LeaderEpoch => {
-                map.slice(hole.bytes.start as usize..hole.bytes.end as usize).unwrap_or_default()
+                let bytes = hole.bytes.start as usize..hole.bytes.end as usize;
+                map.slice(bytes.clone()).ok_or_else(|| outside_of_segment(map, &bytes))?
             }
             _ => self.cover(&lost)?.into(),
         };
@@ -128,7 +129,7 @@ impl LogState {
             let recorded = self.epochs.epoch_of(header.last_offset()).unwrap_or(-1);
             header.partition_leader_epoch = recorded.max(self.last_epoch);
             self.add(&header, &batch);
-            batches.extend(header.write(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()));
+            batches.extend(header.write(body_of(&batch)));
         }
 
         let is_open = self.producers.iter().any(|(_, state)| state.transaction_start.is_some());
@@ -162,6 +163,11 @@ impl LogState {
 
         let mut header = BatchHeader::parse(&batch).map_err(io::Error::other)?;
         header.base_offset = transaction.last_offset;
-        Ok(header.write(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()))
+        Ok(header.write(body_of(&batch)))
     }
+}
+
+/// Returns the bytes after the header of a batch. The caller must have parsed that header.
+fn body_of(batch: &[u8]) -> &[u8] {
+    batch.get(BATCH_HEADER_BYTES..).expect("a batch whose header was parsed contains that header")
 }
