@@ -1,4 +1,8 @@
-//! Opens a log that was closed cleanly, without reading its records.
+//! Opens a log that was closed cleanly, normally without reading its records.
+//!
+//! The end of the active segment comes from its *row* in `ketcd-segments`, which the [head of this
+//! crate](crate) explains. Without a usable row, it comes from the index files or, as a last resort, from the
+//! batches.
 
 use std::io;
 use std::sync::Arc;
@@ -20,7 +24,8 @@ use crate::segment::end::SegmentEnd;
 use crate::segment::listing::Listing;
 use crate::segment::scan::{Scan, ScanOptions, index_of, scan_from};
 
-/// Opens a log whose active segment begins at `base` and ends at `position`. `None` if its files have changed since.
+/// Opens a log whose active segment had the base offset `base` and the size `position` when it was closed.
+/// Returns `None` if the files have changed since then, so that the log must be recovered.
 pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result<Option<Opened>> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
@@ -38,7 +43,8 @@ pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result
 
     let location = log.location();
     let rows = SegmentList::read(&location)?;
-    // The row stays if only the last batch differs: it is the evidence of that damage.
+    // The row is not compared with the segment's last batch here. If that batch differs, the row must stay as
+    // the evidence of the damage.
     let row = match rows.at(base, position) {
         Some(row) if log.index_files().has_indexes_of(row)? => Some(row),
         _ => None,
@@ -55,7 +61,8 @@ pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result
     found.end.offset = log.log_end_offset().get();
     found.end.first_timestamp = first.map(|header| header.max_timestamp);
 
-    // The epochs of a log without new records are stored only with the log ends.
+    // If a log got a leader epoch but no records, the clean stop has stored that epoch only with the log's
+    // end, and not in `leader-epoch-checkpoint`.
     if read_epochs(volume, &directory)?.unwrap_or_default() != log.epoch_entries() {
         log.epochs.is_dirty.store(true, Ordering::Release);
     }
@@ -71,7 +78,8 @@ pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result
     Ok(Some(opened))
 }
 
-/// Takes the end of the active segment from its index files, or from its batches if these are missing or damaged.
+/// Finds the end of the active segment from its index files. If they are missing or damaged, it scans all
+/// batches and rebuilds the indexes.
 fn end_without_row(log: &Log, active: &Segment, map: &Map) -> io::Result<Scan> {
     let base = active.base_offset();
     let index_files = log.index_files();
@@ -79,13 +87,15 @@ fn end_without_row(log: &Log, active: &Segment, map: &Map) -> io::Result<Scan> {
         Some((offsets, times)) => end_of_indexes(base, map, &offsets, &times)?,
         None => index_of(map, base, active.size_bytes(), log.config_ref().index_interval_bytes)?,
     };
-    // A few large batches need no index entries: then nothing was lost.
+    // A segment with few batches may need no index entries. No index was lost in that case, so nothing is
+    // logged.
     if !found.index.is_empty() {
         info!(partition = %log.partition(), segment = base, "the index of a segment is rebuilt");
     }
 
     if (found.end.offset, found.end.position) != active.tail() {
-        // A batch is damaged, which its readers will find.
+        // The scan stopped at a damaged batch. The segment keeps its known end, and its readers will find the
+        // damage.
         found.end.position = active.size_bytes();
         found.end.last_batch = None;
         found.end.header_sum = None;

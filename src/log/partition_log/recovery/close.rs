@@ -1,4 +1,8 @@
-//! Closes a log's files cleanly. Afterwards the log holds no file and no map, and the next use opens it again.
+//! Closes a log's files: cleanly, after a failed change, or for good when the log is removed. A closed log
+//! holds no file and no memory map. Unless it was removed, its next use opens it again.
+//!
+//! A clean close writes a *point*, from which the log can be opened without reading a batch. The [head of
+//! this crate](crate) explains points.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -16,23 +20,26 @@ use crate::partition_log::writer::Writer;
 use crate::partition_log::writer_queue::{Closed, WriterState};
 
 impl Log {
-    /// Writes a point and the epochs and syncs the files, unless nothing has changed, and closes them. The recovery point is then the log end.
-    /// Runs after all earlier work on the log's queue. The next use opens the log again.
+    /// Closes the log's files cleanly, after all earlier work on the log's queue. If the log has changed,
+    /// this first writes a point and the leader epochs, and syncs the files. The recovery point is then the
+    /// log end offset. The next use opens the log again.
     ///
-    /// Returns what a clean stop must store; `None` if nothing is on the disk or the log was never recovered.
+    /// Returns what a clean stop of the broker must store about this log. Returns `None` if the log has no
+    /// files or is not recovered, or if its move to another directory is incomplete.
     pub(crate) fn close_files(self: &Arc<Self>) -> MaybeFuture<Result<Option<LogEnd>, Unusable>> {
         self.submit_as(Work::Close, Self::close_now)
     }
 
     pub(super) fn close_now(self: &Arc<Self>, state: &mut WriterState) -> Result<Option<LogEnd>, Unusable> {
         if self.has_deleted_segments() {
-            // The retention check does not open a log to find deleted segments. After an error, the next use of the log finds them.
+            // Segments before the start offset are deleted now, because the retention check does not open a
+            // log to look for them. After an error, the next use of the log finds them.
             let _ = self.delete_segments_before_start(state);
         }
         let writer = match state {
             WriterState::Open(writer) => writer,
             WriterState::Closed(closed) => return Ok(self.clean_end(closed)),
-            // The next start finds the same damage, and completes the move.
+            // Nothing needs to be stored: the next start finds the same damage, or completes the move.
             WriterState::Damaged(_) | WriterState::Moved(_) => return Ok(None),
             WriterState::Gone(error) => return Err(Unusable::clone(error)),
             WriterState::Busy => return Err(Unusable::Closed),
@@ -64,8 +71,8 @@ impl Log {
         Ok(())
     }
 
-    /// Runs `change`, which replaces files of the log, for the operation `what`. If it fails, the writer may not match the files any more,
-    /// and the log is recovered.
+    /// Runs `change`, which replaces files of the log. `what` names the operation in errors. If `change`
+    /// fails, the log is recovered, because the writer may no longer match the files.
     pub(crate) fn rewrite(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -79,14 +86,16 @@ impl Log {
         })
     }
 
-    /// [`Log::close_unfinished`], then recovers the log immediately: until then its offsets may be wrong. An error recurs at the next use.
+    /// Closes the log after a change of its files has failed, and recovers it immediately, because its
+    /// offsets may be wrong until then. If the recovery fails, the next use of the log gets the error.
     pub(crate) fn reopen_unfinished(self: &Arc<Self>, state: &mut WriterState) {
         self.close_unfinished(state);
         self.recovered.store(false, Ordering::Release);
         let _ = self.writer(state);
     }
 
-    /// Closes an open log after a change of its files has failed in the middle. The next use recovers it, as after a crash.
+    /// Closes an open log after a change of its files has failed in the middle. The next use recovers it, as
+    /// after a crash.
     pub(crate) fn close_unfinished(self: &Arc<Self>, state: &mut WriterState) {
         if let WriterState::Open(writer) = state {
             writer.segment.end_extensions();
@@ -96,7 +105,8 @@ impl Log {
         }
     }
 
-    /// Writes `leader-epoch-checkpoint` if it is outdated and the log has a directory. Returns whether it did, which also syncs that directory.
+    /// Writes `leader-epoch-checkpoint` if the epochs have changed and the log has a directory. Returns
+    /// whether it wrote the file, in which case it has also synced that directory.
     pub(crate) fn write_epochs(&self) -> Result<bool, Unusable> {
         if !self.epochs.is_dirty.swap(false, Ordering::AcqRel) {
             return Ok(false);
@@ -128,16 +138,18 @@ impl Log {
         })
     }
 
-    /// Closes the log permanently after its pending work, and passes the result of `removal` to its log directory.
+    /// Closes the log permanently after its pending work. Then `removal` says what is to become of the log's
+    /// files, and the log directory carries that out.
     pub(crate) fn close_and_remove(
         self: &Arc<Self>,
         removal: impl FnOnce(&Self) -> Removal + Send + 'static,
     ) {
         self.enqueue(Work::Append, move |log, state| {
-            // ORDER: after the pending work, which may move the log start. With an older one, a stray would seem to have lost records.
+            // ORDER: `removal` runs after the pending work, which may raise the log start offset. A log that
+            // is kept as a stray with an older start offset would seem to have lost records.
             let removal = removal(log);
 
-            // The creation of a new log may have failed after that of its directory.
+            // A new log can have a directory, if its creation failed after that step.
             let was_new = matches!(state, WriterState::Closed(Closed::New))
                 && !log.syncs.directory_dirty.load(Ordering::Acquire);
             match state {
@@ -147,11 +159,12 @@ impl Log {
             }
             *state = WriterState::Gone(Box::new(Unusable::Closed));
             log.set_segments(None);
-            // ORDER: a running sync ends before the directory gets another name. A later one does nothing.
+            // ORDER: a running sync ends before the directory is renamed. A later sync sees `removed` and
+            // does nothing.
             let no_sync = log.syncs.running.lock();
             let was_removed = log.syncs.removed.swap(true, Ordering::AcqRel);
             drop(no_sync);
-            // After an earlier removal, the directory with this name is that of another log.
+            // If this log was removed before, a directory with its name belongs to another log.
             if was_new || was_removed {
                 removal.finish(Ok(()));
             } else {

@@ -1,7 +1,7 @@
-//! A log in which recovery has found a hole (rules S7, S9).
+//! Handles a log in which recovery has found a *hole*, a range that is damaged or missing (rules S7, S9).
 //!
-//! Such a log is not served, and its files stay unchanged, until its owner has made sure that no other replica truncates to it
-//! ([`Log::accept_damage`]).
+//! Such a log is not served, and its files stay unchanged. Its owner must first make sure that no other
+//! replica will truncate its own log to match this shorter log, and then calls [`Log::accept_damage`].
 
 use std::io;
 use std::sync::Arc;
@@ -22,12 +22,12 @@ use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite};
 use crate::segment::list::Rows;
 
-/// The offsets that [`Log::accept_damage`] left out.
+/// The offsets whose records a log has lost, as [`Log::accept_damage`] returns them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Missing {
-    /// The log's new end: the first offset without its record.
+    /// The first offset whose record is lost. The log's remaining records end here.
     pub from: Offset,
-    /// The end of the records that were in the log.
+    /// The offset after the last record that the log is known to have had.
     pub to: Offset,
 }
 
@@ -39,12 +39,14 @@ impl Missing {
 }
 
 impl Log {
-    /// Recovers a log that is [`Unusable::EndMissing`] or [`Unusable::Corrupt`] up to its first bad batch, and drops the rest. Only for a
-    /// log whose missing records are on another replica, or on none.
+    /// Recovers a log that is [`Unusable::EndMissing`] or [`Unusable::Corrupt`] up to its first bad batch,
+    /// and drops the rest. Call it only if the dropped records can be fetched from another replica, or if no
+    /// replica has them.
     ///
-    /// `skip_to`: for the only replica. The missing offsets, at least up to `skip_to`, are not reused: an empty batch covers them.
+    /// A partition's only replica passes `skip_to`, so that it does not reuse the missing offsets. Empty
+    /// batches then cover them, at least up to `skip_to`.
     ///
-    /// Returns the missing offsets; `None` if the log was not damaged.
+    /// Returns the missing offsets, or `None` if the log was not damaged.
     pub fn accept_damage(
         self: &Arc<Self>,
         skip_to: Option<Offset>,
@@ -75,7 +77,8 @@ impl Log {
         })
     }
 
-    /// Skips the offsets before `to` again, in `epoch`, after the log was restarted.
+    /// Begins the leader epoch `epoch`, and appends empty batches up to the offset `to`, so that no new
+    /// record gets an earlier offset. This also restores a skip that was lost when the log was emptied.
     pub fn skip_to(self: &Arc<Self>, to: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), Unusable>> {
         self.submit_as(Work::Rewrite, move |log, state| {
             let end = log.writer(state)?.end.offset;
@@ -96,7 +99,8 @@ impl Log {
         Ok(())
     }
 
-    /// Marks a log without files as [`Unusable::EndMissing`]: it had files. Returns false if it has some.
+    /// Marks a log that has no files as [`Unusable::EndMissing`]. Call it if the log is known to have had
+    /// files. Returns false, and changes nothing, if the log has files.
     pub(crate) fn misses_files(&self) -> bool {
         let mut queue = self.writes.queue.lock();
         let is_new = matches!(queue.state, WriterState::Closed(Closed::New));
@@ -113,7 +117,8 @@ impl Log {
         matches!(self.writes.queue.lock().state, WriterState::Closed(Closed::New))
     }
 
-    /// Why the log is not served, if records are missing or damaged.
+    /// Returns the error that keeps the log from being served, if recovery has found records missing or
+    /// damaged.
     pub fn damage(&self) -> Option<Unusable> {
         match &self.writes.queue.lock().state {
             WriterState::Damaged(error) => Some(Unusable::clone(error)),
@@ -121,20 +126,22 @@ impl Log {
         }
     }
 
-    /// The end of the records that were committed or synced.
+    /// Returns the offset that the log is known to have reached, because the records before it were committed
+    /// or synced.
     fn known_end(&self) -> i64 {
         self.high_watermark().max(self.recovery_point()).get()
     }
 
-    /// Lowers the ends of the synced and the committed records, before records are removed. If the removal is interrupted, they do not
-    /// count as lost.
+    /// Lowers the recovery point to `synced` and the high watermark to `committed`, where they are higher.
+    /// Call it before records are removed, so that they do not count as lost if the removal is interrupted.
     pub(crate) fn lower_known_end(&self, synced: i64, committed: i64) {
         self.recovery_point.fetch_min(synced, Ordering::AcqRel);
         self.high_watermark.fetch_min(committed, Ordering::AcqRel);
         self.activate();
     }
 
-    /// Fails if the log ends at `end`, before records that it had. Records before the log start offset do not count.
+    /// Fails with [`Unusable::EndMissing`] if committed or synced records lie beyond `end`, the end offset
+    /// that recovery has found. Records before the log start offset do not count.
     pub(super) fn check_end(&self, end: i64) -> Result<(), Unusable> {
         let end = end.max(self.log_start_offset().get());
         let known = self.known_end();
@@ -144,7 +151,9 @@ impl Log {
         Ok(())
     }
 
-    /// What the segments after the recovery point are judged against. `rows` are those that count.
+    /// Returns the evidence against which recovery judges the segments from the recovery point on. After a
+    /// power failure, committed records that were not synced may be missing, so only the recovery point
+    /// proves where the log reached. `rows` must have only rows that can be trusted.
     pub(super) fn evidence_after_crash<'a>(&self, rows: &'a Rows) -> Evidence<'a> {
         let verify_from = self.recovery_point().get();
         if self.log_dir().lost.pages {
@@ -164,7 +173,9 @@ impl Log {
         }
     }
 
-    /// The error for a log with this `hole` in a file of `size` bytes, which the segments at `later` follow.
+    /// Returns the error for a log with a `hole` in a file of `size` bytes. `later` has the base offsets of
+    /// the following segments. The error is [`Unusable::Corrupt`] if batches follow the hole or only a leader
+    /// epoch is wrong, and otherwise [`Unusable::EndMissing`].
     pub(super) fn error_of(&self, hole: Hole, size: u64, later: &[i64]) -> io::Result<Unusable> {
         let is_before_records = u64::from(hole.bytes.end) < size || hole.kind == HoleKind::LeaderEpoch;
         if is_before_records || self.has_batches(later)? {

@@ -1,7 +1,9 @@
-//! Remembers that a log was compacted, also after its topic has got another `cleanup.policy` (rule S6). Waits for the disk.
+//! Remembers that a log was compacted, even after its topic's `cleanup.policy` has changed (rule S6). The
+//! functions here wait for the disk.
 //!
-//! In any other log, a gap between two offsets is damage. Two files say that a log may have gaps: `cleaner-offset-checkpoint`, and the notes in
-//! the log's `ketcd-segments`. When the log is opened, each is restored from the other.
+//! In a log that was never compacted, a gap between two offsets is damage. Two files say that a log may have
+//! gaps: `cleaner-offset-checkpoint`, and the log's `ketcd-segments`, where this fact is a *note*. When the
+//! log is opened, either file is restored from the other.
 
 use std::io;
 
@@ -12,7 +14,8 @@ use crate::partition_log::Log;
 use crate::partition_log::segment_list::SegmentList;
 use crate::segment::list::Notes;
 
-/// Puts the log back into the cleaner's checkpoint if its list says that it may have gaps. Call it before any segment is judged.
+/// Puts the log back into `cleaner-offset-checkpoint` if its `ketcd-segments` says that it may have gaps.
+/// Call it before any segment is judged, or the gaps would count as damage.
 pub(super) fn restore_checkpoint(log: &Log) -> io::Result<()> {
     if log.cleaned_offset().is_some() || !SegmentList::read(&log.location())?.notes.allow_gaps() {
         return Ok(());
@@ -22,13 +25,15 @@ pub(super) fn restore_checkpoint(log: &Log) -> io::Result<()> {
     // The noted offset may be from before a truncation, so the next cleaning begins at the start of the log.
     let start = log.log_start_offset();
     if log.store_offset(Checkpoint::Cleaner, start).is_err() {
-        // The log must be readable on a full disk too. The next start finds the same note.
+        // The log must be readable on a full disk too, so the entry is kept in memory. The next start finds
+        // the same note.
         log.log_dir().write_checkpoints(|all| all.assume(Checkpoint::Cleaner, log.partition(), start.get()));
     }
     Ok(())
 }
 
-/// Copies the log's entry of the cleaner's checkpoint into a list that lacks it, for example because Kafka has compacted the log.
+/// Copies the log's entry in `cleaner-offset-checkpoint` into its `ketcd-segments` if that file lacks it, for
+/// example because Kafka has compacted the log.
 pub(super) fn restore_note(log: &Log) -> io::Result<()> {
     let cleaned = log.cleaned_offset();
     if cleaned.is_some() && SegmentList::read(&log.location())?.notes.cleaned.is_none() {

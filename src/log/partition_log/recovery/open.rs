@@ -1,4 +1,8 @@
-//! Opens a log's files: creates them, uses them unchanged after a clean shutdown, or recovers them (rules S7, S9, B3).
+//! Opens a log's files (rules S7, S9, B3). A new log gets an empty segment. A log that was closed cleanly
+//! continues where it ended ([`super::clean`]). Any other log is recovered: [`super::unsynced`] finds its
+//! end, and this file fits its offsets, checkpoints and leader epochs to that end.
+//!
+//! The *list* is the file `ketcd-segments`. The [head of this crate](crate) explains its *rows* and *points*.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -34,11 +38,12 @@ use crate::segment::list::{Notes, Rows};
 use crate::segment::listing::Listing;
 use crate::segment::scan::Scan;
 
-/// Opens the files of a closed log and publishes its segments. With `accepts_damage`, missing records are accepted and damaged ones are
-/// dropped. Waits for the disk.
+/// Opens the files of a closed log, publishes its segments and returns its writer. With `accepts_damage`, the
+/// log may end before records that it once had, and is truncated at its first damaged batch. Waits for the
+/// disk.
 ///
-/// Errors: [`Unusable::Corrupt`] and [`Unusable::EndMissing`] if records are damaged or missing: the files stay as they are. Otherwise the
-/// I/O error.
+/// Errors: [`Unusable::Corrupt`] or [`Unusable::EndMissing`] if records are damaged or missing, in which case
+/// the damaged files stay as they are. Any other failure is returned as an I/O error.
 pub(crate) fn open(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Writer, Unusable> {
     let failed = |error| log.log_dir().classify("open of a log", error);
     let opened = open_files(log, closed, accepts_damage).map_err(failed)?;
@@ -68,7 +73,7 @@ fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<O
             // No known case leads here, but a new log must never write over another one.
             keep(&log.log_dir(), log.partition(), Offset::ZERO, NAME_IS_TAKEN)?;
         }
-        // A crash may have left offsets of a deleted log with the same name.
+        // After a crash, the checkpoint files may still have the offsets of a deleted log with the same name.
         log.log_dir().forget([log.partition()].into_iter())?;
         return Opened::empty(log, 0);
     }
@@ -83,11 +88,12 @@ fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<O
     recover(log, accepts_damage, matches!(closed, Closed::Unfinished))
 }
 
+/// The writer and the segments of a log whose files were opened, before readers can see them.
 pub(super) struct Opened {
     pub writer: Writer,
-    /// All segments but the active one.
+    /// All segments except the active segment, which `writer` has.
     pub segments: Vec<Arc<Segment>>,
-    /// Whether the list describes all batches of the active segment.
+    /// Whether a row in `ketcd-segments` covers all batches of the active segment.
     pub has_row: bool,
 }
 
@@ -99,13 +105,14 @@ impl Opened {
         Ok(Self { writer, segments: Vec::new(), has_row: true })
     }
 
-    /// Whether the next opening would read no batch.
+    /// Whether the log is empty or has a point at its end, so that opening it again would read no batch.
     pub fn is_at_point(&self, log: &Log) -> bool {
         let is_empty = self.segments.is_empty() && self.writer.end.position == 0;
         is_empty || (self.has_row && log.list.has_point(self.writer.end.offset))
     }
 
-    /// Whether a clean close would add nothing to the files. Only synced records prove that the name of the active segment is synced.
+    /// Whether a clean close would add nothing to the files. This is false for an empty active segment,
+    /// because only synced records prove that the segment's directory entry is synced too.
     fn is_as_closed(&self, log: &Log) -> bool {
         let mut end = self.writer.end;
         let is_synced = end.position > 0 && log.recovery_point().get() == end.offset;
@@ -139,7 +146,8 @@ pub(crate) fn create_segment(log: &Log, base_offset: i64) -> std::io::Result<Wri
     Ok(writer_after(log, Arc::new(file), Scan::of_empty(base_offset), 0))
 }
 
-/// A writer that continues the active segment after the end that `found` contains, without producers.
+/// Returns a writer that appends to the active segment `file` after the batches that `found` describes.
+/// `file_bytes` is the size of the file. The writer knows no producers yet.
 pub(crate) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Writer {
     let end = found.end;
     let segment = Arc::new(Segment::active(Arc::clone(&file), found, file_bytes.max(end.position)));
@@ -157,7 +165,7 @@ pub(crate) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, file_byt
     }
 }
 
-/// Recovers a log after an unclean stop: keeps everything up to the first bad batch after the recovery point.
+/// Recovers a log after an unclean stop. Keeps everything up to the first bad batch after the recovery point.
 fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Opened, FileError> {
     let accepts_damage = accepts_damage || mutated(Mutation::S9CutAndGoOn);
     let start = log.log_start_offset().get();
@@ -177,7 +185,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         return begin_without_segments(log, start);
     }
     if read_topic_id(&log.log_dir().volume, &log.directory()).is_none() {
-        // It is not synced when it is written.
+        // `partition.metadata` is written without a sync, so a crash can lose it.
         write_topic_id(log)?;
     }
     if log.log_dir().lost.pages {
@@ -187,7 +195,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         recover_segments(log, &mut listing, &rows, RecoveryOptions { accepts_damage, has_readers })?;
     let end = recovered.writer.end.offset;
     if start > end {
-        // All remaining records were deleted before the stop: the log continues empty at its start offset.
+        // All records in the files were deleted before the stop, so the log continues empty at its start
+        // offset.
         warn!(partition = %log.partition(), start, end, "the log ends before its start offset; it continues empty at that offset");
         let permit = log.permit_before_start(end)?;
         for base in &listing.bases {
@@ -197,7 +206,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         return begin_without_segments(log, start);
     }
     let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
-    // If the start offset is certain, segments missing after it were lost.
+    // If a checksum confirms the start offset, any records between it and the first segment were lost, and
+    // must show as a hole. Otherwise the log begins with its first segment.
     let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
     let start = if is_certain { start } else { start.max(first_base) };
     log.change_epochs(|epochs| {
@@ -225,11 +235,12 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     Ok(recovered)
 }
 
-/// Begins an empty log at `start` in place of one that has no segment left. Forgets all that described the old records, because other records
-/// may get their offsets.
+/// Begins an empty log at `start` in place of a log that has no segment left. Forgets everything that
+/// described the old records, because other records may get their offsets.
 fn begin_without_segments(log: &Log, start: i64) -> Result<Opened, FileError> {
     remove_derived_files(log)?;
-    // With the last epoch of a clean stop, the empty log would refuse the leader's older records.
+    // If the empty log kept its last leader epoch from a clean stop, it would refuse the leader's records of
+    // older epochs.
     log.change_epochs(Epochs::clear);
     if log.recovery_point().get() > start {
         log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
@@ -239,7 +250,8 @@ fn begin_without_segments(log: &Log, start: i64) -> Result<Opened, FileError> {
     Opened::empty(log, start)
 }
 
-/// Durably removes all indexes and producer snapshots. Recovery would trust an old snapshot as soon as the log reaches its offset again.
+/// Durably removes all indexes and producer snapshots. Recovery would trust an old snapshot as soon as the
+/// log reaches its offset again.
 fn remove_derived_files(log: &Log) -> std::io::Result<()> {
     let volume = &log.log_dir().volume;
     let directory = log.directory();
@@ -257,7 +269,8 @@ fn remove_derived_files(log: &Log) -> std::io::Result<()> {
     volume.sync_directory(&directory)
 }
 
-/// Raises a start offset whose checkpoint is outdated or damaged: the list has it, or renamed files show which segments were removed.
+/// Raises the log start offset if its checkpoint is stale or damaged. The true offset comes from a note in
+/// `ketcd-segments`, or from the segment files that were renamed for deletion.
 fn raise_start_past_deleted(log: &Log, listing: &Listing, rows: &Rows) -> Result<(), FileError> {
     let recorded = log.log_start_offset().get();
     let start =
@@ -274,7 +287,7 @@ pub(crate) fn remove_segment(log: &Log, permit: &Permit, base: i64) -> std::io::
     remove_files(log, permit, base, &SegmentFile::ALL)
 }
 
-/// As [`remove_segment`], for files of these kinds only.
+/// Renames a segment's files of the given `kinds` and schedules their deletion. Skips missing files.
 pub(crate) fn remove_files(
     log: &Log,
     permit: &Permit,
@@ -288,13 +301,14 @@ pub(crate) fn remove_files(
     Ok(())
 }
 
-/// Empties the epoch checkpoint on the disk: the segments are gone, or recovery reads the epochs from their batches.
+/// Empties `leader-epoch-checkpoint` on the disk. Call it if the segments are gone, or if recovery is to read
+/// the leader epochs from their batches.
 pub(crate) fn forget_epochs(log: &Log) -> std::io::Result<()> {
     log.epochs.is_dirty.store(true, Ordering::Release);
     write_epochs(&log.log_dir().volume, &log.directory(), &[])
 }
 
-/// The offset of a log's first segment.
+/// Returns the base offset of the first of a log's `segments`.
 pub(crate) fn first_offset(segments: &[Arc<Segment>]) -> Offset {
     segments.first().map_or(Offset::ZERO, |segment| offset(segment.base_offset()))
 }

@@ -1,8 +1,26 @@
-//! Restores what is derived from the batches of a log: the state of its producers, and the indexes of aborted transactions (rule T10).
-//! Waits for the disk.
+//! Restores what is derived from the batches of a log: the state of its producers, and the indexes of aborted
+//! transactions (rule T10). The functions here wait for the disk.
 //!
-//! A producer snapshot at an offset is written after the index files of the segments before it. So only batches after the newest snapshot
-//! are read.
+//! A producer snapshot is written after the `.txnindex` files have all aborted transactions before its
+//! offset. So only the batches after the newest snapshot are read. A *row* in `ketcd-segments` gives the file
+//! position for a snapshot's offset, and the checksum of the `.txnindex` up to there. A row with a snapshot
+//! is a *point*.
+//!
+//! # Example
+//!
+//! After a crash, a log has the segments 0 and 100, and ends at offset 180. It has snapshots at the offsets
+//! 100, 150 and 200. Producer 7 began a transaction at offset 140, whose abort marker is at offset 160.
+//!
+//! 1. The snapshot at 200 describes records that are gone, so it is removed. The snapshot at 150 is loaded.
+//!    It shows that producer 7 has an open transaction since offset 140.
+//! 2. Segment 0 ends before offset 150, so it is not read. Its `.txnindex` is loaded when a reader needs it.
+//! 3. The aborted transactions of segment 100 with markers before offset 150 come from its `.txnindex`, and
+//!    are compared with the checksum in the row for offset 150.
+//! 4. The batches `150..180` are read, beginning at that row's position. They update the producers, and the
+//!    marker at 160 adds the aborted transaction from 140 to 160.
+//!
+//! If the checksum in step 3 differs, the snapshot at 150 is removed too. The replay then begins again with
+//! the snapshot at 100, reads all of segment 100, and so needs nothing from its `.txnindex`.
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
@@ -27,11 +45,12 @@ use crate::segment::list::{Row, Rows};
 use crate::segment::listing::Listing;
 use crate::segment::scan::{ScanOptions, scan_from};
 
-/// The state at an offset of the log, while batches are read.
+/// The state of the producers and their transactions, which advances as the batches of a log are read.
 struct Replay<'a> {
     producers: Producers,
     undecided: OngoingTransactions,
-    /// They have the positions of snapshots.
+    /// The log's rows, which give the file position and the checksum of the `.txnindex` at a snapshot's
+    /// offset.
     rows: &'a Rows,
     now: Millis,
 }
@@ -43,8 +62,12 @@ impl<'a> Replay<'a> {
         Self { undecided: OngoingTransactions::new(open), producers, rows, now }
     }
 
-    /// Sets the aborted transactions of `segment`. The index file has them up to the snapshot at `from`, and the batches have the later ones.
-    /// The snapshot may be in the middle of a segment, even of a sealed segment, because a crash can lose the snapshot at its end.
+    /// Sets the aborted transactions of `segment`. Its `.txnindex` supplies them up to the snapshot at the
+    /// offset `from`, and the batches are read from there on. The snapshot may lie in the middle of a
+    /// segment, even of a sealed segment, because a crash can lose the snapshot at the segment's end.
+    ///
+    /// Errors: [`ErrorKind::InvalidData`] if the `.txnindex` is damaged or does not match the checksum in its
+    /// row.
     fn continue_index(
         &mut self,
         log: &Log,
@@ -55,7 +78,9 @@ impl<'a> Replay<'a> {
         let mut aborted = Vec::new();
         let mut unconfirmed_before = 0;
         if segment.base_offset() < from {
-            // The file was written for the newest point, whose records may be gone. Without a sum, a higher offset is damage.
+            // The file was written for the newest point, whose records may be gone, so it may have entries
+            // beyond the segment's end. Without a checksum to verify the file, an entry that is also beyond
+            // the newest snapshot counts as damage.
             let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
             let newest = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
             aborted = read_aborted(log, segment, if listed.is_some() { i64::MAX } else { newest })?;
@@ -79,7 +104,8 @@ impl<'a> Replay<'a> {
         Ok(())
     }
 
-    /// Reads the batches of `segment` from offset `from` on. Returns the transactions that were aborted there.
+    /// Reads the batches of `segment` from offset `from` on. Returns the transactions that were aborted
+    /// there.
     fn read(&mut self, log: &Log, segment: &Segment, from: i64) -> io::Result<Vec<AbortedTransaction>> {
         let mut aborted = Vec::new();
         if segment.end_offset() <= from || segment.size_bytes() == 0 {
@@ -105,8 +131,12 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Loads the producer state at the writer's end: the newest valid snapshot, then the batches after it. Sets the aborted transactions of all
-/// segments. Removes snapshots that are no longer needed.
+/// Returns the producer state at the writer's end, from the newest valid snapshot and the batches after it.
+/// Also sets the aborted transactions of all segments, and removes snapshots that are no longer needed.
+/// `segments` has the sealed segments.
+///
+/// If a damaged `.txnindex` makes a snapshot within a segment useless, the state is rebuilt from a snapshot
+/// at the start of a segment.
 pub(crate) fn load_producers(
     log: &Arc<Log>,
     listing: &Listing,
@@ -163,7 +193,8 @@ fn load(
     Ok(producers)
 }
 
-/// Whether a row or a `.txnindex` shows aborted transactions in a missing segment, whose offsets `segment` has taken.
+/// Whether a segment is missing after `segment`, and a row or a leftover `.txnindex` shows that it had
+/// aborted transactions. `segment` seems to extend over the offsets of such a missing segment.
 fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows: &Rows) -> io::Result<bool> {
     let later = segment.base_offset() + 1..segment.end_offset();
     let has_index = !later.is_empty() && listing.aborted.range(later.clone()).next().is_some();
@@ -176,7 +207,8 @@ fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows
     Ok(segment.has_holes() && (has_index || rows.iter().any(has_aborts)))
 }
 
-/// Tells a sealed segment where its aborted transactions are, without reading a file.
+/// Tells a sealed segment whether its `.txnindex` has aborted transactions, and which checksum that file
+/// should have. Reads no file.
 fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
     let base = segment.base_offset();
     let listed = rows.at(base, segment.size_bytes()).and_then(|row| row.aborted);
@@ -191,7 +223,9 @@ fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
     });
 }
 
-/// Reads the newest valid snapshot up to `end` and its offset. Removes those that are no longer needed.
+/// Returns the offset and the producers of the newest valid snapshot up to `end`. Without such a snapshot, it
+/// returns offset 0 and no producers, so that the whole log is replayed. Removes the snapshots that are no
+/// longer needed, and tells the segment list which points remain.
 fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Result<(i64, Producers)> {
     let log_dir = log.log_dir();
     let offsets = listing.bases.first().copied().unwrap_or_default()..=end;
@@ -210,7 +244,8 @@ fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Res
         }
     }
 
-    // ORDER: a power failure must not bring a snapshot back when its offset has other records.
+    // ORDER: the removal of a snapshot beyond the end is synced before any append. Otherwise a power failure
+    // could bring the snapshot back when other records have taken its offsets.
     if listing.snapshots.last().is_some_and(|newest| *newest > end) {
         log_dir.volume.sync_directory(&log.directory())?;
     }
@@ -227,7 +262,8 @@ fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: boo
     Ok(())
 }
 
-/// Loads the aborted transactions of one of the sealed `segments` from its `.txnindex`. Rebuilds one that is missing or has changed.
+/// Loads the aborted transactions of `segment`, a sealed member of the log's `segments`, from its
+/// `.txnindex`. Rebuilds that index if it is missing or has changed.
 pub(crate) fn load_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
     let is_expected = |read: &[_]| segment.aborted_sum().map_or(!read.is_empty(), |sum| sum == sum_of(read));
     match read_aborted(log, segment, segment.end_offset()) {
@@ -238,7 +274,9 @@ pub(crate) fn load_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segme
     Ok(())
 }
 
-/// Finds the aborted transactions of one of the `segments` in its batches.
+/// Rebuilds the aborted transactions of `segment` from its batches. A transaction may have begun in an
+/// earlier member of `segments`, so the replay starts at the newest valid snapshot at or before the segment's
+/// base offset.
 pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
     let earlier = || segments.iter().filter(|other| other.base_offset() < segment.base_offset());
     let bases = earlier().map(|other| other.base_offset()).chain([segment.base_offset()]);
@@ -247,7 +285,7 @@ pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Se
     let no_rows = Rows::default();
     let mut replay = Replay::new(log, &no_rows, producers);
     for other in earlier() {
-        // Retention may have removed it since.
+        // Retention may have removed the earlier segment in the meantime.
         if_present(replay.read(log, other, from))?;
     }
     let aborted = replay.read(log, segment, from)?;
@@ -256,7 +294,8 @@ pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Se
     }
     segment.set_rebuilt_aborted(aborted);
 
-    // Otherwise each opening of the segment would repeat the scan. The file of the active segment is written with its next point.
+    // The index of a sealed segment is written now, or each opening of the log would repeat the scan. The
+    // index of the active segment is written with its next point.
     if segment.is_sealed()
         && let Some(_files) = segment.indexes.lock_files()
     {
@@ -284,7 +323,7 @@ fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<Aborte
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
 }
 
-/// Removes all producer snapshots, when a log restarts empty.
+/// Removes all producer snapshots of a log. Call it when the log restarts empty.
 pub(crate) fn remove_snapshots(log: &Log) -> io::Result<()> {
     for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
         log.location().remove_snapshot(at)?;

@@ -1,4 +1,5 @@
-//! Reads the segments of an open log in order to find its holes.
+//! The *scrub*: reads the segments of an open log from start to end to find their *holes*, the ranges that
+//! are damaged or missing. It finds damage in records that no consumer reads.
 
 use std::ops::Range;
 use std::sync::Arc;
@@ -13,19 +14,21 @@ use crate::partition_log::Log;
 use crate::segment::scan::{Scan, ScanOptions, next_position, resume};
 use crate::segment::{BlockingIo, Segment};
 
-/// Bytes checked at a time.
+/// The number of bytes that the scrub checks in one step. It can pause or end between two steps.
 const STRIDE_BYTES: u32 = 1 << 20;
-/// A check that pauses notices within this time that the broker stops.
+/// A scrub that is pausing notices within this time that the broker is stopping.
 const STOP_NOTICED_WITHIN: Duration = Duration::from_millis(100);
 
 impl Log {
-    /// Checks the segments with these offsets on a storage thread. Then [`Log::holes`] has all of theirs.
+    /// Checks the segments that overlap `offsets`, on a storage thread. Afterwards [`Log::holes`] includes
+    /// all holes of these segments.
     pub fn check_offsets(self: &Arc<Self>, offsets: Range<i64>) -> MaybeFuture<Result<(), ReadError>> {
         self.check_offsets_paced(offsets, |_| Some(Duration::ZERO))
     }
 
-    /// As [`Log::check_offsets`], at a limited rate. `pace` gets the bytes of each step, and returns the pause after it. If it returns
-    /// `None`, the check fails.
+    /// Checks the segments that overlap `offsets` for holes, on a storage thread and at a limited rate.
+    /// `pace` gets the number of bytes of each step, and returns the pause after that step. If it returns
+    /// `None`, the check fails with [`Unusable::Closed`].
     pub fn check_offsets_paced(
         self: &Arc<Self>,
         offsets: Range<i64>,
@@ -53,7 +56,9 @@ impl Log {
         false
     }
 
-    /// Checks the segments with these offsets. `goes_on` gets the size of each step, and may wait. Waits for the disk.
+    /// Checks the segments that overlap `offsets`, and records their holes. `goes_on` gets the number of
+    /// bytes of each step, and may wait. If it returns false, the check fails with [`Unusable::Closed`].
+    /// Waits for the disk.
     pub(crate) fn scrub(
         &self,
         offsets: Range<i64>,
@@ -65,7 +70,8 @@ impl Log {
         };
         for segment in segments.iter().filter(chosen).filter(|segment| segment.size_bytes() > 0) {
             match self.scrub_segment(segment, goes_on) {
-                // The cleaner has checked a segment that it has replaced.
+                // The segment has left the log. If the cleaner has replaced it, the cleaner has also checked
+                // it.
                 Err(_) if self.is_open() && !self.has_segment(segment) => {}
                 Err(ReadError::Damaged { .. }) if segment.has_holes() => {}
                 checked => checked?,
@@ -80,11 +86,12 @@ impl Log {
         goes_on: &mut impl FnMut(u32) -> bool,
     ) -> Result<(), ReadError> {
         if segment.is_sealed() {
-            // A map outlives the removal of its file.
+            // An existing map stays readable after its file was removed, so the scan alone would not notice a
+            // missing file.
             self.provide(BlockingIo::Segment(Arc::clone(segment)))?;
         }
 
-        // The active segment may grow faster than it is checked.
+        // The end is read only once, because the active segment may grow faster than it is checked.
         let (end_offset, size) = segment.tail();
         let gaps = self.may_have_gaps();
         let options = ScanOptions {
@@ -124,7 +131,7 @@ impl Log {
         size: u32,
         options: ScanOptions,
     ) -> Result<Scan, ReadError> {
-        // Closing the log would forget the holes that are found.
+        // An idle log would be closed, and would forget the holes that were found.
         self.touch();
         let from = found.end.position;
         let map = self.retry(|| segment.map(size, size))?;
@@ -132,7 +139,8 @@ impl Log {
             return Err(Unusable::Closed.into());
         }
 
-        // Readers must not take pages for checked that only this scan has loaded again.
+        // Readers trust a checked batch while it is in the page cache. This scan loads evicted pages again,
+        // which would hide from them that the pages were evicted.
         let stride_end = from.saturating_add(STRIDE_BYTES).min(size);
         segment.forget_checks_if_evicted(&map, from..stride_end);
         let first = self.retry(|| segment.header_at(&map, from, size));

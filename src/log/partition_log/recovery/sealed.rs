@@ -1,4 +1,8 @@
-//! The sealed segments of a log that is being opened.
+//! Sets up the sealed segments of a log that is being opened, which are all segments before the active
+//! segment.
+//!
+//! Their batches are normally not read. Only if a segment's size or end disagrees with its *rows* in
+//! `ketcd-segments` is it searched for *holes*. The [head of this crate](crate) explains both terms.
 
 use std::io;
 use std::sync::Arc;
@@ -17,7 +21,8 @@ use crate::segment::list::Rows;
 use crate::segment::raw_batches::header_at;
 use crate::segment::scan::{Scan, map_segment, next_position};
 
-/// The first `count` of the segments at `bases`, closed. Each ends where the next begins.
+/// Returns the first `count` of the segments with the base offsets `bases`, without keeping their files open.
+/// Each segment ends at the base offset of the next segment.
 pub(super) fn sealed_before(
     log: &Log,
     rows: &Rows,
@@ -31,6 +36,7 @@ pub(super) fn sealed_before(
     for (base, end) in bases.iter().zip(ends).take(count) {
         remove_foreign_batches(log, *base, *end)?;
         let path = SegmentFile::Log.path(&directory, *base);
+        // A file that has vanished since the listing gets the size 0, and `judge_end` then fails to open it.
         let size = u32::try_from(volume.file_size(&path)?.unwrap_or_default()).unwrap_or(u32::MAX);
         let segment = match rows.at(*base, size) {
             Some(row) => Segment::sealed_after(Scan::at(row), *end),
@@ -48,7 +54,8 @@ pub(super) fn sealed_before(
     Ok(segments)
 }
 
-/// Finds the holes after the last intact row of a segment that may be cut, or followed by a missing one.
+/// Finds and records the holes after the last intact row of a segment that should end at the offset `end`.
+/// Call it if the segment's file may have been cut, or if the next segment may be missing.
 pub(super) fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> io::Result<()> {
     let base = segment.base_offset();
     let file = log.log_dir().volume.open_file(&SegmentFile::Log.path(&log.directory(), base))?;
@@ -62,7 +69,9 @@ pub(super) fn judge_end(log: &Log, rows: &Rows, segment: &Segment, end: i64) -> 
     Ok(())
 }
 
-/// A segment without a file for the records between the log start offset and the `first` segment, if there were any.
+/// Returns a placeholder for the records between the log start offset and `first`, the base offset of the
+/// first segment. The placeholder is a segment without a file that consists of one hole. Returns `None` if no
+/// records are missing there.
 pub(super) fn missing_before(log: &Log, first: i64) -> Option<Arc<Segment>> {
     let start = log.log_start_offset().get();
     if first <= start {
@@ -74,9 +83,11 @@ pub(super) fn missing_before(log: &Log, first: i64) -> Option<Arc<Segment>> {
     Some(Arc::new(segment))
 }
 
-/// Removes batches that another broker appended to the segment at `base`, which ends where the one at `end` begins. On a file system without
-/// reflinks, an adopted log has the same files as the old directory ([`crate::adopt`]). If a broker uses that directory again, it appends to
-/// the last one of them.
+/// Removes batches that another broker has appended to the segment at `base`. `end` is the base offset of the
+/// next segment.
+///
+/// On a file system without reflinks, an adopted log shares its files with the old directory through hard
+/// links ([`crate::adopt`]). If a broker uses that directory again, it appends to the last shared file.
 pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Result<()> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
@@ -88,15 +99,17 @@ pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Resu
     }
     if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
         warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
-        // Without the old directory, the file would not be recognized as a hard link.
+        // The batches must be removed now: once the old directory is deleted, nothing shows that the file was
+        // shared.
         gate::cut_copy(&Permit::UNUSED, volume, &path, position)?;
         log.note_names_changed();
     }
     Ok(())
 }
 
-/// The position of the first batch that follows the offset `end` in the segment at `base`. `None` if no batch follows exactly there: then the
-/// base offset of a batch may be damaged.
+/// Returns the position of the first batch at or after the offset `end` in the segment at `base`. Returns
+/// `None` if there is no such batch, or if the batch before it does not end exactly at `end`. In the second
+/// case, a base offset may be damaged, so the batch is not known to be foreign.
 fn start_of_foreign(volume: &Arc<Volume>, directory: &str, base: i64, end: i64) -> io::Result<Option<u32>> {
     let map = map_segment(volume, directory, base)?;
     let mut position = index::last_position_before(volume, directory, base, map.len(), end)?;

@@ -1,16 +1,36 @@
-//! Replaces segments by the cleaned segment that was made from them (rule S11, KAFKA-6264).
+//! Replaces adjacent segments by the cleaned segment that compaction has made from them (rule S11,
+//! KAFKA-6264).
 //!
-//! The steps, and what a start does after a crash at each:
+//! A swap has four steps, and [`settle`] deals with a crash at any of them when the log is next opened. A
+//! *row* is the description of a segment in `ketcd-segments`.
 //!
-//! 1. `.log.cleaned` is written and synced, the old segments lose their rows in the list, and `.index.cleaned` and `.timeindex.cleaned` are
-//!    written. *Until here: the start removes the cleaned files.*
-//! 2. They are renamed to `.index.swap`, `.timeindex.swap` and, last, `.log.swap`; the directory is synced. *From `.log.swap` on the start
-//!    completes the swap.*
-//! 3. The files of the old segments are renamed to `.deleted`. *A start removes those that lie within the swapped segment.*
-//! 4. The `.swap` files get their final names, `.log` last; the directory is synced. The new segment gets a row.
+//! 1. `.log.cleaned` is written and synced, the rows of the old segments are removed, and `.index.cleaned`
+//!    and `.timeindex.cleaned` are written. After a crash, the cleaned files are removed.
+//! 2. The cleaned files are renamed to `.index.swap`, `.timeindex.swap` and, last, `.log.swap`. Then the
+//!    directory is synced. Once `.log.swap` exists, the swap is committed, and is completed after a crash.
+//! 3. The files of the old segments are renamed to `.deleted`. After a crash, the old segments that begin
+//!    within the offsets of the new segment are removed.
+//! 4. The `.swap` files get their final names, `.log` last, and the directory is synced. The new segment gets
+//!    a row.
 //!
-//! After a crash between 3 and 4, an old segment may remain that lies after the last record of the new one. Its records are back until the
-//! next cleaning removes them, as in Kafka's `LogLoader`. Readers keep the maps of the old files (rule S3).
+//! Readers keep their maps of the old files (rule S3).
+//!
+//! # Example
+//!
+//! The segments 0, 100 and 200 are cleaned into one segment, and the active segment begins at 300. The last
+//! batch that compaction keeps ends at offset 150. The table leaves out the indexes and the leading zeros.
+//!
+//! | after step | old segments | new segment |
+//! |---|---|---|
+//! | 1 | `0.log`, `100.log`, `200.log` | `0.log.cleaned` |
+//! | 2 | `0.log`, `100.log`, `200.log` | `0.log.swap` |
+//! | 3 | `0.log.deleted`, `100.log.deleted`, `200.log.deleted` | `0.log.swap` |
+//! | 4 | `0.log.deleted`, `100.log.deleted`, `200.log.deleted` | `0.log` |
+//!
+//! If the broker crashes after step 2, [`settle`] scans `0.log.swap` and finds its end at offset 150. It
+//! removes segment 100, and renames `0.log.swap` over `0.log`. Nothing shows that segment 200 was cleaned
+//! too, so that segment stays. Its records are back until the next cleaning removes them, as in Kafka's
+//! `LogLoader`.
 
 use std::collections::HashSet;
 use std::sync::Arc;
@@ -36,24 +56,28 @@ use crate::segment::end::SegmentEnd;
 use crate::segment::list::{Row, Rows};
 use crate::segment::scan::{Scan, ScanOptions, map_file, scan};
 
-/// The files of a cleaned segment. The rename of the last one commits the swap.
+/// The files of a cleaned segment, in the order of their renames. Renaming the last file to `.log.swap`
+/// commits the swap.
 const FILES: [SegmentFile; 3] = [SegmentFile::Index, SegmentFile::TimeIndex, SegmentFile::Log];
 
-/// A cleaned segment whose bytes are on the disk.
+/// A cleaned segment whose `.log.cleaned` file is written and synced. Its indexes are still in memory.
 #[derive(Debug)]
 pub(crate) struct CleanedSegment {
     pub end: SegmentEnd,
-    /// The bytes of its `.index`.
+    /// The contents of the segment's `.index` file.
     pub index: Vec<u8>,
-    /// The bytes of its `.timeindex`.
+    /// The contents of the segment's `.timeindex` file.
     pub times: Vec<u8>,
-    /// It replaces one segment and has all its markers. The `.txnindex` then stays, because aborted records may be left.
+    /// Whether the cleaned segment replaces a single segment and has kept all its markers. The old
+    /// `.txnindex` then stays, because aborted records may be left.
     pub keeps_txn_index: bool,
-    /// The offset after the last tombstone or marker that has expired in it.
+    /// The offset after the last tombstone or marker that this cleaning has removed as expired.
     pub removed_end: Option<i64>,
 }
 
-/// Replaces `sources`, which are adjacent in the log, by `cleaned`. The caller holds the log's writer.
+/// Replaces `sources`, which are adjacent segments of the log, by `cleaned`, and returns the new segment. The
+/// newer records that supersede the removed records must be synced, and lie before `keys_end`. The caller
+/// holds the log's writer.
 ///
 /// Errors: [`Unusable::Closed`] if the log no longer has `sources`.
 pub fn swap(
@@ -76,7 +100,7 @@ pub fn swap(
         return Err(log.log_dir().write_error("cleaning", error));
     }
     commit(log, &permit, sources, cleaned, before, after).map_err(|error| {
-        // The swap is committed but incomplete: opening the log completes it.
+        // The swap is committed but incomplete. Opening the log again completes it.
         log.reopen_unfinished(state);
         log.log_dir().write_error("swap of a cleaned segment", error)
     })
@@ -84,7 +108,8 @@ pub fn swap(
 
 type Segments = Vec<Arc<Segment>>;
 
-/// The segments before and after `sources`; `None` if the log no longer has them.
+/// Returns the log's segments before and after `sources`. Returns `None` if `sources` is empty or the log no
+/// longer has these segments.
 fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segments)> {
     let all = log.segments()?;
     let first = sources.first()?;
@@ -92,7 +117,7 @@ fn surroundings(log: &Log, sources: &[Arc<Segment>]) -> Option<(Segments, Segmen
     let (before, rest) = all.split_at_checked(at)?;
     let (mine, after) = rest.split_at_checked(sources.len())?;
     let is_same = mine.iter().zip(sources).all(|(a, b)| Arc::ptr_eq(a, b));
-    // At least the active segment follows.
+    // The active segment is never replaced, so at least one segment must follow.
     (is_same && !after.is_empty()).then(|| (before.to_vec(), after.to_vec()))
 }
 
@@ -101,7 +126,9 @@ fn last_of(sources: &[Arc<Segment>]) -> &Segment {
     sources.last().expect("`surroundings` refuses a swap without sources")
 }
 
-/// Steps 1 and 2, up to the rename that commits the swap.
+/// Removes the rows of `sources`, writes the cleaned indexes, and renames the cleaned files to `.swap`. The
+/// last rename commits the swap. These are steps 1 and 2 at the head of this file, without the sync of the
+/// directory.
 fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std::io::Result<()> {
     let end = last_of(sources).base_offset();
     let remove_rows =
@@ -129,7 +156,9 @@ fn prepare(log: &Log, sources: &[Arc<Segment>], cleaned: &CleanedSegment) -> std
     Ok(())
 }
 
-/// Steps 3 and 4. After an error, the next opening of the log completes them.
+/// Syncs the committed swap, removes the files of `sources`, and puts the cleaned segment in their place.
+/// These are steps 3 and 4 at the head of this file. After an error, the next opening of the log completes
+/// them.
 fn commit(
     log: &Arc<Log>,
     permit: &Permit,
@@ -153,7 +182,8 @@ fn commit(
         segment.set_aborted(Aborted::InFile(source.aborted_sum()));
     }
     {
-        // The lock keeps other threads from opening files by these names: they would read another segment's bytes.
+        // The lock keeps other threads from opening files by these names, where they would read another
+        // segment's bytes.
         let _alone = log.swapping.write();
         for source in sources {
             source.set_replaced();
@@ -187,7 +217,8 @@ fn commit(
     Ok(segment)
 }
 
-/// Removes the records of segments whose swap is complete and synced. The caller holds the log's writer.
+/// Deletes the `.log.deleted` files of `sources` without waiting for `file.delete.delay.ms`. Their swap must
+/// be complete and synced. The caller holds the log's writer.
 pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
     for source in sources {
         let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
@@ -198,10 +229,11 @@ pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
     }
 }
 
-/// Removes the files of a cleaning that are not used. The caller holds the log's writer.
+/// Removes the `.cleaned` and `.swap` files of a cleaned segment that will not be swapped in. The caller
+/// holds the log's writer.
 pub fn discard(log: &Log, base_offset: i64) {
     if log.log_dir().stopped.load(Ordering::Acquire) {
-        // The next opening removes them; another process may use the directory by now.
+        // Another process may be using the directory by now. The next opening of the log removes the files.
         return;
     }
     for kind in FILES {
@@ -214,7 +246,8 @@ pub fn discard(log: &Log, base_offset: i64) {
     }
 }
 
-/// Completes the swaps that a crash interrupted, and removes the files of earlier steps. Call it before reading the files of a log.
+/// Completes the committed swaps that a crash has interrupted, and removes the files of swaps that were not
+/// committed. Call it before reading the files of a log.
 pub fn settle(log: &Log) -> std::io::Result<()> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
@@ -242,6 +275,7 @@ pub fn settle(log: &Log) -> std::io::Result<()> {
     volume.sync_directory(&directory)
 }
 
+/// Completes the committed swap of the segment at `base`. `names` lists the files in the log's directory.
 fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
     let directory = log.directory();
     let volume = &log.log_dir().volume;
@@ -254,7 +288,8 @@ fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
         }
     };
     let end = scan(&map, ScanOptions::known(base), note_marker)?.end.offset;
-    // An entry without its marker would make consumers skip the producer's later records.
+    // The old `.txnindex` stays only if the new segment has the marker of each entry. An entry without its
+    // marker would make consumers skip the producer's later records.
     let index = volume.read(&SegmentFile::TxnIndex.path(&directory, base))?.unwrap_or_default();
     let keeps_txn_index = decode_index(&index, base, end)
         .is_some_and(|aborted| aborted.iter().all(|one| markers.contains(&one.last_offset)));
@@ -267,7 +302,7 @@ fn finish_swap(log: &Log, base: i64, names: &[String]) -> std::io::Result<()> {
     }
     for kind in FILES {
         let path = kind.path(&directory, base);
-        // If it does not exist, the file has its final name already.
+        // If the `.swap` file does not exist, it got its final name before the crash.
         if_present(volume.rename(&format!("{path}{SWAP_SUFFIX}"), &path))?;
     }
     Ok(())

@@ -1,4 +1,9 @@
-//! Finds the end of a log after an unclean stop: scans the segments from the recovery point on, each from its newest row (rules S7, S17).
+//! Finds the end of a log after an unclean stop (rules S7, S17).
+//!
+//! The segments from the recovery point on are scanned, each from its newest usable *row* in
+//! `ketcd-segments`. The log ends at the first bad batch. If that batch is an incomplete write, the log is
+//! truncated there. If it is a *hole*, recovery fails unless the caller accepts damage ([`super::damage`]).
+//! The [head of this crate](crate) explains rows and holes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -26,13 +31,17 @@ use crate::segment::scan::Scan;
 
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RecoveryOptions {
-    /// Missing records are accepted, and damaged ones are dropped.
+    /// Whether the log is truncated at a hole, or may end before records that it once had. Otherwise both are
+    /// errors.
     pub accepts_damage: bool,
-    /// Readers may hold the bytes after the new end, so that the last file must not become shorter.
+    /// Whether readers may still have mapped the bytes after the new end. The last file must not become
+    /// shorter then, so these bytes are overwritten with zeros.
     pub has_readers: bool,
 }
 
-/// Keeps everything up to the first bad batch after the recovery point. `rows` are those that count.
+/// Recovers the segments in `listing`, keeping everything up to the first bad batch after the recovery point.
+/// Removed segments are also removed from `listing`. `rows` must have only rows that can be trusted: after a
+/// power failure, these are the rows up to the recovery point.
 pub(super) fn recover_segments(
     log: &Arc<Log>,
     listing: &mut Listing,
@@ -41,7 +50,7 @@ pub(super) fn recover_segments(
 ) -> Result<Opened, FileError> {
     let bases = listing.bases.clone();
     let epochs = read_epochs(&log.log_dir().volume, &log.directory())?;
-    // Without the checkpoint, the epochs are restored from all segments.
+    // Without `leader-epoch-checkpoint`, all segments are scanned to restore the leader epochs.
     let first = match &epochs {
         Some(_) => bases.partition_point(|base| *base < log.recovery_point().get()).saturating_sub(1),
         None => 0,
@@ -80,24 +89,24 @@ pub(super) fn recover_segments(
     Err(Unusable::Closed.into())
 }
 
-/// What is known of the segments up to the one that is scanned.
+/// What recovery has learned from the segments that it has passed so far.
 struct Recovery<'a> {
     log: &'a Log,
     rows: &'a Rows,
     segments: Vec<Arc<Segment>>,
     epochs: Epochs,
-    /// The position at which each scan began, by base offset.
+    /// The position at which the scan of each segment began, by the segment's base offset.
     resumed_at: BTreeMap<i64, u32>,
-    /// Sealed segments whose end has no row.
+    /// The sealed segments that have no row for their end yet. `finish` writes these rows.
     unlisted: Vec<(Arc<Segment>, SegmentEnd)>,
 }
 
-/// The good batches of a segment's file.
+/// The result of scanning a segment's file. `found` describes the intact batches at its start.
 struct Scanned {
     path: String,
     size: u64,
     found: Scan,
-    /// The hole that follows them.
+    /// The hole that follows the intact batches, if any.
     hole: Option<Hole>,
 }
 
@@ -108,7 +117,8 @@ impl Scanned {
 
     /// Whether no records are missing before the segment at `next`.
     fn continues_at(&self, next: i64, may_have_gaps: bool) -> bool {
-        // A gap is where the cleaner removed records. If the segment ends in zeros, its last records were lost with the power.
+        // A gap is acceptable where the cleaner may have removed records. But if the file ends in zeros, a
+        // power failure has lost its last records.
         let is_gap = may_have_gaps && self.is_whole() && self.found.end.offset < next;
         self.hole.is_none() && self.found.stopped_by.is_none() && (self.found.end.offset == next || is_gap)
     }
@@ -136,7 +146,8 @@ impl Recovery<'_> {
         Ok(Scanned { path, size, found: verdict.intact, hole })
     }
 
-    /// Completes the roll of a segment that the one at `next` continues.
+    /// Completes the roll of a segment that the segment at `next` continues: cuts off its unused space, and
+    /// writes its indexes and syncs it where that is needed.
     fn seal(&mut self, mut scanned: Scanned, next: i64) -> Result<(), FileError> {
         let log = self.log;
         let volume = &log.log_dir().volume;
@@ -156,7 +167,8 @@ impl Recovery<'_> {
             self.unlisted.push((Arc::clone(&segment), end));
         }
 
-        // The next sync covers only files that are open, and then counts everything as synced.
+        // The segment is synced now, because the log's next sync covers only open files, and then counts
+        // everything as synced.
         if next > log.recovery_point().get() || !is_listed {
             log.sync_segment(&segment, &volume.open_file(&scanned.path)?)?;
         }
@@ -168,7 +180,8 @@ impl Recovery<'_> {
         self.resumed_at.get(&end.base_offset) == Some(&end.position)
     }
 
-    /// Gives the log its epochs, and makes its list true again.
+    /// Gives the log the recovered leader epochs, and updates `ketcd-segments`: removes the rows that the
+    /// scans did not rely on, and adds the missing rows of sealed segments.
     fn finish(self, writer: Writer) -> io::Result<Opened> {
         let log = self.log;
         let has_row = self.has_resumed_at(&writer.end);
@@ -178,7 +191,8 @@ impl Recovery<'_> {
         });
 
         let location = log.location();
-        // ORDER: a row that did not count is gone before other records get its position.
+        // ORDER: a row that recovery did not trust is removed before other records can be written at its
+        // position.
         let kept = log.list.retain(&location, |row| {
             match self.resumed_at.range(..=row.end.base_offset).next_back() {
                 Some((base, position)) => *base == row.end.base_offset && row.end.position <= *position,
@@ -197,7 +211,9 @@ impl Recovery<'_> {
     }
 }
 
-/// Makes a segment the active one. Removes what follows its good batches, and the `later` segments.
+/// Makes the `scanned` segment the active segment, and returns its writer. Removes the bytes after its intact
+/// batches, and the `later` segments. If records are damaged or missing and `options` does not accept that,
+/// it fails and changes nothing.
 fn end_log(
     log: &Log,
     scanned: Scanned,
@@ -242,7 +258,7 @@ fn end_log(
     Ok(writer_after(log, Arc::new(file), found, file_bytes))
 }
 
-/// Permits the removal of all that follows the good batches, which end at `end`.
+/// Asks for the permit to remove everything after the intact batches, which end at the offset `end`.
 fn permit_for_rest(log: &Log, end: i64, accepts_damage: bool) -> Result<Permit, Unusable> {
     let recovery_point = log.recovery_point();
     let reason = if accepts_damage {
@@ -253,7 +269,8 @@ fn permit_for_rest(log: &Log, end: i64, accepts_damage: bool) -> Result<Permit, 
     log.permit(reason, end.max(log.log_start_offset().get())..UNKNOWN_END)
 }
 
-/// Removes segments before the start offset, and lists the others. Such files stay if their deletion fails, and a gap after them is not the
+/// Removes the segments before `end`, which must not exceed the log start offset, and lists the directory
+/// again. Such segments remain if their deletion has failed, and a gap after them must not be taken for the
 /// end of the log.
 fn remove_deleted_segments(log: &Log, bases: &[i64], end: i64) -> Result<Listing, FileError> {
     let permit = log.permit_before_start(end)?;
@@ -264,7 +281,8 @@ fn remove_deleted_segments(log: &Log, bases: &[i64], end: i64) -> Result<Listing
     Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
 }
 
-/// The size of a segment's file, which has 32 bits.
+/// Limits the size of a segment's file to 32 bits. A position has 32 bits, so no batch can lie beyond that
+/// limit.
 fn length_of(size: u64) -> u32 {
     u32::try_from(size).unwrap_or(u32::MAX)
 }

@@ -1,7 +1,9 @@
-//! Checks the batches of an open log before a reader gets them, and records its holes (rules C6, S9).
+//! Checks the batches of an open log before a reader gets them, and records the log's *holes*, the ranges
+//! that are damaged or missing (rules C6, S9).
 //!
-//! Batches that were recently appended or checked are trusted while they stay in memory. All others are checked before they are read, and by
-//! the scrub. At the first doubt, the whole segment is judged. Everything outside of its holes is served.
+//! Batches that were recently appended or checked are trusted while they stay in the page cache. All other
+//! batches are checked before they are read, and in the background by [`super::scrub`]. If a check fails,
+//! [`judge`] examines the whole segment. Everything outside of the holes is still served.
 
 use std::io;
 use std::ops::Range;
@@ -26,7 +28,8 @@ use crate::segment::raw_batches::header_at;
 use crate::segment::scan::{Scan, ScanOptions, continues, scan_from};
 
 impl Log {
-    /// The holes that were found after the log start offset, in order. Reads no file.
+    /// Returns the holes that have been found so far from the log start offset on, in order. A log whose
+    /// files are closed knows no holes. Reads no file.
     pub fn holes(&self) -> Vec<Hole> {
         let start = self.log_start_offset().get();
         let segments = self.segments().unwrap_or_default();
@@ -35,7 +38,9 @@ impl Log {
         ahead.map(|hole| Hole { offsets: hole.offsets.start.max(start)..hole.offsets.end, ..hole }).collect()
     }
 
-    /// Where [`Log::cut_from`] removes the last hole, and leaves none in the new active segment.
+    /// Returns the offset to pass to [`Log::cut_from`] in order to remove the last hole, or `None` if the log
+    /// knows no hole. The offset lies far enough back that the segment which becomes active has no hole
+    /// either.
     pub fn start_of_repair(&self) -> Option<Offset> {
         let start = self.log_start_offset();
         let segments = self.segments()?;
@@ -50,7 +55,8 @@ impl Log {
         if self.holes().is_empty() { None } else { Some(offset(cut?).max(start)) }
     }
 
-    /// Removes the records from the offset `from` on, so that a follower fetches them again. Returns the new end.
+    /// Removes the records from the offset `from` on, so that a follower fetches them again. Returns the new
+    /// log end offset.
     pub fn cut_from(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Offset, Unusable>> {
         self.submit_as(Work::Rewrite, move |log, state| {
             log.writer(state)?;
@@ -64,7 +70,8 @@ impl Log {
         })
     }
 
-    /// Checks the batches in `range` of a segment, which then knows its holes. `range` must start at a batch. Waits for the disk.
+    /// Checks the batches at the positions `range` of a segment, and records any holes in the segment: damage
+    /// is not returned as an error. `range` must start at a batch. Waits for the disk.
     pub(crate) fn check(&self, segment: &Arc<Segment>, range: Range<u32>) -> Result<(), ReadError> {
         let (end_offset, end_position) = segment.tail();
         let Some(map) = self.map_again(segment, end_position)? else { return Ok(()) };
@@ -87,11 +94,12 @@ impl Log {
         let verdict = judge(&map, Scan::of_empty(base), Some(end_offset), self.evidence(&rows), |_| {})
             .map_err(failed)?;
         if segment.size_bytes() < end_position || !self.has_segment(segment) {
-            // A truncation has overwritten its end with zeros, or the rows are those of another segment.
+            // The segment changed during the check, so the verdict is void. Either a truncation has
+            // overwritten its end with zeros, or the rows describe a segment that has replaced it.
             return Ok(());
         }
 
-        // A wrong entry in the index file can hide a batch.
+        // A wrong entry in the index file can hide a batch, so the index is corrected or no longer trusted.
         if segment.is_sealed() && segment.size_bytes() == end_position {
             if verdict.holes.is_empty() {
                 let no_swap = self.hold_file_names();
@@ -104,13 +112,15 @@ impl Log {
             segment.indexes.offsets.write().distrust();
         }
 
-        // ORDER: readers know the holes before they take the segment for checked.
+        // ORDER: the holes are published first. Otherwise a reader could see the segment as checked, and
+        // serve damaged batches.
         self.note_holes(segment, verdict.holes);
         segment.note_checked(0..end_position);
         Ok(())
     }
 
-    /// What a segment is judged against whose end is known.
+    /// Returns the evidence with which [`judge`] examines a segment whose end offset is known and whose
+    /// writes are complete.
     pub(super) fn evidence<'a>(&self, rows: &'a Rows) -> Evidence<'a> {
         Evidence {
             rows,
@@ -123,7 +133,8 @@ impl Log {
         }
     }
 
-    /// Records all holes of a segment, until it is removed.
+    /// Replaces the known holes of a segment by `holes`. If they have changed, logs the first hole and tells
+    /// the log directory that this log is damaged.
     pub(crate) fn note_holes(&self, segment: &Segment, holes: Vec<Hole>) {
         if holes == segment.holes() {
             return;
@@ -141,9 +152,11 @@ impl Log {
     }
 }
 
-/// Checks the batches in `range`, unless another thread does so meanwhile. Returns whether they are good.
+/// Checks the batches in `range`, unless another thread has checked them in the meantime. Returns whether
+/// they are intact.
 fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOptions) -> io::Result<bool> {
-    // Before the lock, so that readers at other positions do not wait for this one's disk.
+    // The pages are loaded before the lock is taken, so that readers at other positions do not wait for this
+    // disk read.
     map.populate(range.start as usize..(range.end as usize + BATCH_HEADER_BYTES).min(map.len()))?;
     let _alone = segment.begin_check();
     let Some(range) = segment.unchecked(range) else { return Ok(true) };
@@ -154,8 +167,9 @@ fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOpti
     Ok(is_sound)
 }
 
-/// Whether all batches in `range` of a segment are good, and the header after them continues them: no checksum covers base offsets, but that
-/// header shows whether the last batch has the right one. `options` are those for the whole segment.
+/// Whether all batches in `range` of a segment are intact, and the header after them continues their offsets.
+/// No checksum covers a base offset, so only that header shows whether the last batch has the right offset.
+/// `options` must describe the whole segment.
 fn is_sound(segment: &Segment, map: &Map, range: &Range<u32>, options: ScanOptions) -> io::Result<bool> {
     let base_offset = match (range.start, header_at(map, range.start)) {
         (0, _) => options.base_offset,

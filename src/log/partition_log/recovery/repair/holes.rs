@@ -1,4 +1,5 @@
-//! Finds the holes of a log whose files are not open.
+//! Finds the *holes* of a log, its damaged or missing ranges, from the files alone. It needs no open log, so
+//! `ketcd log verify` and `ketcd log repair` can use it without a broker.
 
 use std::io;
 use std::ops::Range;
@@ -15,17 +16,20 @@ use crate::segment::judge::{Evidence, LastWrite, judge, judge_border};
 use crate::segment::list::Rows;
 use crate::segment::scan::{Scan, map_segment};
 
-/// Finds the holes of the log in the directory `partition` of a log directory. Reads the whole log. With `allows_gaps`, it counts as
-/// compacted.
+/// Finds the holes of the log in the directory `partition` of a log directory. Reads the whole log. With
+/// `allows_gaps`, the log counts as compacted, so a gap between two offsets is not damage.
+///
+/// Errors: the directory is missing, or a file cannot be read.
 pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Result<Vec<Hole>> {
-    // ORDER: before the segments, which a running broker may extend during a dry run.
+    // ORDER: the checkpoints and rows are read before the segments. A running broker may extend the log
+    // during a dry run, and newer evidence would make the segments seem too short.
     let checkpoints = OffsetCheckpoints::read(volume)?;
     let rows = read_list(volume, partition)?.map(|(_, rows)| rows).unwrap_or_default();
     let listing = list_files(volume, partition)?;
 
     let name = TopicPartition::from_directory_name(partition);
     let checkpoint = |kind| checkpoints.find(kind, name.as_ref()?);
-    // The checkpoints do not know a copy of the directory.
+    // This is `None` for a copy of a partition's directory, which the checkpoints do not list.
     let known_end = checkpoint(Checkpoint::RecoveryPoint).max(checkpoint(Checkpoint::HighWatermark));
     // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
     let is_known = known_end.is_some() && !listing.has_unfinished_swap();
@@ -51,7 +55,8 @@ pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Re
     holes_in(volume, partition, &listing.bases, evidence, |_| true)
 }
 
-/// Judges those of the segments at `bases` whose offsets are `chosen`. The `evidence` is that for the last one.
+/// Finds the holes in each segment of `bases` whose range of offsets `chosen` accepts. `evidence` applies to
+/// the active segment, and is made stricter for a segment whose end is known.
 pub(super) fn holes_in(
     volume: &Arc<Volume>,
     partition: &str,

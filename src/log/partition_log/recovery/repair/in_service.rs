@@ -18,7 +18,11 @@ use crate::segment::holes::Hole;
 use crate::segment::judge::{Evidence, LastWrite};
 
 impl Log {
-    /// Gives up the records in `holes`, as `ketcd log repair` does. Returns the patches; none if their segments have other holes too.
+    /// Gives up the records in `holes` and replaces them by empty batches, as `ketcd log repair` does.
+    /// Returns the patches that were applied.
+    ///
+    /// If the segments of `holes` turn out to have other holes too, no segment is changed and no patch is
+    /// returned, because another replica may have those records.
     pub fn give_up(self: &Arc<Self>, holes: Vec<Hole>) -> MaybeFuture<Result<Vec<Patch>, Unusable>> {
         self.submit_as(Work::Rewrite, move |log, state| {
             let failed = |error| log.log_dir().write_error("repair", error);
@@ -44,6 +48,7 @@ impl Log {
             };
 
             log.writer(state)?;
+            // Closing the log has forgotten its holes, so the segments that had any are checked again.
             for hole in others {
                 drop(log.check_offsets(hole.segment..hole.segment + 1));
             }
@@ -52,6 +57,8 @@ impl Log {
         })
     }
 
+    /// Searches the segments of `holes` again, and returns the patches for what it finds. If it finds a hole
+    /// that `holes` does not name, it records that hole in its segment and returns no patch.
     fn patches_for(&self, segments: &[Arc<Segment>], holes: &[Hole]) -> io::Result<Vec<Patch>> {
         let log_dir = self.log_dir();
         let directory = self.directory();
@@ -70,7 +77,8 @@ impl Log {
         let is_named =
             |offset| holes.iter().any(|hole| (hole.offsets.start..=hole.offsets.end).contains(&offset));
         let is_agreed = |new: &Hole| {
-            // The hole of a missing file includes the gap of compaction before it.
+            // In a compacted log, the hole for a missing file also includes the gap before that file's first
+            // offset.
             let follows_gap = new.bytes.is_empty()
                 && evidence.gaps
                 && segment_of(new).is_some_and(|it| is_named(it.end_offset()));

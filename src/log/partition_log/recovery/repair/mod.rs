@@ -1,7 +1,29 @@
-//! Repairs a log with holes whose records no other replica has (rule S9).
+//! Repairs a log by giving up damaged records that no other replica has (rule S9).
 //!
-//! Replaces damaged batches by empty batches that cover their offsets, as compaction does (`DefaultRecordBatch`): every valid
-//! record keeps its offset, and readers skip the empty batches. Abort markers are restored from the transaction index.
+//! A damaged or missing range is a *hole*. The repair replaces it by empty batches that cover its offsets,
+//! like the empty batches that Kafka's compaction leaves (`DefaultRecordBatch`). So every intact record keeps
+//! its offset, and consumers skip the empty batches. Abort markers are restored from the `.txnindex`.
+//!
+//! `ketcd log repair` calls [`holes()`], [`patches()`] and [`apply`] in this order. A running broker takes
+//! the same steps in [`Log::give_up`](crate::Log::give_up).
+//!
+//! # Example
+//!
+//! The segment with base offset 100 has three batches of 200 bytes, and the CRC of the second batch is wrong.
+//!
+//! | offsets | positions before the repair | positions after the repair |
+//! |---|---|---|
+//! | `100..110` | `0..200` | `0..200`, copied |
+//! | `110..120` | `200..400`, damaged | `200..261`, an empty batch |
+//! | `120..130` | `400..600` | `261..461`, copied |
+//!
+//! 1. [`holes()`] finds the hole with the bytes `200..400` and the offsets `110..120`.
+//! 2. [`patches()`] builds a batch for these offsets that is only a header of 61 bytes. If the `.txnindex`
+//!    listed an abort marker at offset 115, the patch would have three batches: an empty batch for
+//!    `110..115`, the marker, and an empty batch for `116..120`.
+//! 3. [`apply`] removes the segment's *rows*, its descriptions in `ketcd-segments`. It writes and syncs the
+//!    new file as `100.log.repaired`, removes the offset and time indexes, and keeps the old file as
+//!    `100.log.damaged`. Finally it renames the new file to `100.log`. (The real names have 20 digits.)
 
 mod holes;
 mod in_service;
@@ -24,15 +46,17 @@ use crate::producers::transactions::encode_index;
 use crate::segment::listing::Listing;
 use crate::segment::scan::map_segment;
 
-/// Suffix of the old file of a repaired segment. After another repair, a number follows.
+/// The suffix under which the old file of a repaired segment is kept. Later repairs of the same segment add a
+/// number, as in `.damaged.2`.
 const DAMAGED_SUFFIX: &str = ".damaged";
-/// Suffix of a segment that is not complete yet.
+/// The suffix of a segment's new file while a repair writes it.
 const REPAIRED_SUFFIX: &str = ".repaired";
-/// Bytes copied at a time.
+/// The number of bytes that are loaded and written in one step of a copy.
 const COPY_BYTES: usize = 1 << 20;
 
-/// Rewrites the segments that have `patches`. The old files are kept with the suffix `.damaged`; the broker rebuilds the indexes. After a
-/// crash each segment is old or new, and the repair may be repeated.
+/// Rewrites the segments that have `patches`, which must be in the order of their holes. The old files are
+/// kept with the suffix `.damaged`, and the broker rebuilds the indexes. After a crash, each segment is
+/// either old or new, and the repair can be repeated.
 pub fn apply(volume: &Arc<Volume>, partition: &str, patches: &[Patch]) -> io::Result<()> {
     for of_segment in patches.chunk_by(|one, other| one.hole.segment == other.hole.segment) {
         let last = of_segment.last().expect("a chunk is never empty");
@@ -52,7 +76,8 @@ pub fn apply(volume: &Arc<Volume>, partition: &str, patches: &[Patch]) -> io::Re
     Ok(())
 }
 
-/// Removes the rows of the segments that begin at these offsets, before their bytes change (rule S17).
+/// Removes the rows of the segments with base offsets in `bases` from `ketcd-segments`. Call it before the
+/// bytes of these segments change (rule S17).
 fn remove_rows(volume: &Volume, partition: &str, bases: Range<i64>) -> io::Result<()> {
     let Some((header, mut rows)) = read_list(volume, partition)? else {
         return gate::remove_segment_list(volume, partition);
@@ -61,7 +86,8 @@ fn remove_rows(volume: &Volume, partition: &str, bases: Range<i64>) -> io::Resul
     volume.write_atomically(&format!("{partition}/{SEGMENT_LIST}"), &rows.encode(header))
 }
 
-/// Gives the segment at the start of `offsets` the aborted transactions of the missing ones whose markers it gets.
+/// Merges the `.txnindex` files of the missing segments within `offsets` into the index of the segment at
+/// `offsets.start`. The repair restores their abort markers in that segment.
 fn join_txn_indexes(volume: &Volume, partition: &str, offsets: Range<i64>) -> io::Result<()> {
     let path = |base| SegmentFile::TxnIndex.path(partition, base);
     let (aborted, missing) = patches::read_aborted(volume, partition, offsets.clone())?;
@@ -76,7 +102,7 @@ fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, patches: &[
     let repaired = format!("{path}{REPAIRED_SUFFIX}");
     gate::remove_other_file(volume, &repaired)?;
     let map = map_segment(volume, partition, base)?;
-    // An empty file with the mode of the old one.
+    // Copying no bytes creates an empty file with the permissions of the old file.
     volume.copy_start(&volume.root().join(&path), &repaired, 0)?;
     let output = volume.create_file(&repaired)?;
 
@@ -96,8 +122,8 @@ fn rewrite_segment(volume: &Arc<Volume>, partition: &str, base: i64, patches: &[
     volume.link_or_copy(&volume.root().join(&path), &damaged)?;
     volume.open_file(&damaged)?.sync()?;
 
-    // ORDER: both files are synced before the new one gets the segment's name. The name always has a file: without one, the next call
-    // would not find the segment.
+    // ORDER: both files are synced before the new file gets the segment's name. That name has a file at all
+    // times, because otherwise a repair after a crash would not find the segment.
     volume.rename(&repaired, &path)?;
     volume.sync_directory(partition)
 }
@@ -109,7 +135,8 @@ fn remove_indexes(volume: &Volume, partition: &str, base: i64) -> io::Result<()>
     Ok(())
 }
 
-/// The path, with a number if there is such a file: that is the original of an earlier repair.
+/// Returns `path`, or `path` with a number if that file exists. An existing file is the original from an
+/// earlier repair, and must be kept.
 fn free_name(volume: &Volume, path: String) -> io::Result<String> {
     let mut free = path.clone();
     for number in 2.. {
@@ -121,7 +148,9 @@ fn free_name(volume: &Volume, path: String) -> io::Result<String> {
     Ok(free)
 }
 
-/// Appends a part of a segment to `output`, which ends at `end`.
+/// Writes the bytes `range` of a segment to `output` at the position `end`, and advances `end`.
+///
+/// Errors: [`ErrorKind::UnexpectedEof`] if the segment is too short for `range`, or the I/O error.
 pub(crate) fn copy(map: &Map, range: Range<usize>, output: &DataFile, end: &mut u64) -> io::Result<()> {
     if range.start.max(range.end) > map.len() {
         return Err(outside_of_segment(map, &range));
@@ -137,7 +166,8 @@ pub(crate) fn copy(map: &Map, range: Range<usize>, output: &DataFile, end: &mut 
     Ok(())
 }
 
-/// Returns the error for a segment file that is too short for `range`, for example because it was cut after its holes were found.
+/// Returns the error for a segment file that is too short for `range`, for example because it was cut after
+/// its holes were found.
 fn outside_of_segment(map: &Map, range: &Range<usize>) -> io::Error {
     let message = format!("the bytes {range:?} are outside of a segment file of {} bytes", map.len());
     io::Error::new(ErrorKind::UnexpectedEof, message)

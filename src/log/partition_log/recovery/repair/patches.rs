@@ -1,4 +1,6 @@
-//! Decides what a repair writes in the place of holes.
+//! Builds the batches that a repair writes in place of *holes*, the damaged or missing ranges of a log. Lost
+//! records become empty batches and abort markers, and a batch with a wrong leader epoch is kept with a
+//! corrected epoch. [`super`] has an example.
 
 use std::io;
 use std::ops::Range;
@@ -25,12 +27,14 @@ use crate::segment::scan::{ScanOptions, map_segment, scan_from};
 #[derive(Debug, Clone)]
 pub struct Patch {
     pub hole: Hole,
-    /// Whether a transaction was open that may have ended in the lost offsets, with a marker that cannot be restored.
+    /// Whether a transaction is still open after this patch, although offsets were lost. Its marker may have
+    /// been among them, and could not be restored.
     pub may_lose_marker: bool,
     pub(super) batches: Vec<u8>,
 }
 
-/// The patches for all `holes` of some segments of the log in the directory `partition`. Reads these segments.
+/// Returns a patch for each of the `holes` of the log in the directory `partition`. `holes` must be in order,
+/// and must include all holes of each segment that it names. Reads these segments and changes no file.
 pub fn patches(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Result<Vec<Patch>> {
     let mut patches = Vec::new();
     for of_segment in holes.chunk_by(|one, other| one.segment == other.segment) {
@@ -55,8 +59,12 @@ pub fn patches(volume: &Arc<Volume>, partition: &str, holes: &[Hole]) -> io::Res
     Ok(patches)
 }
 
-/// The aborted transactions of the segment at the start of `offsets`, and of missing ones within them. Also returns the base offsets of those.
-/// Without an intact index no marker is restored, which [`Patch::may_lose_marker`] reports.
+/// Reads the aborted transactions of the segment at `offsets.start`, and of the missing segments within
+/// `offsets` that have left a `.txnindex`. Returns the transactions, and the base offsets of those missing
+/// segments.
+///
+/// A missing or damaged index counts as empty, so that the log can still be repaired. Its markers are then
+/// not restored, which [`Patch::may_lose_marker`] reports.
 pub(super) fn read_aborted(
     volume: &Volume,
     partition: &str,
@@ -77,7 +85,8 @@ pub(super) fn read_aborted(
     Ok((aborted, missing))
 }
 
-/// What a patch takes from the log before it, and from the other files.
+/// What a patch needs to know about the log: the state after the batches before its hole, and the leader
+/// epochs and aborted transactions from the log's other files.
 struct LogState {
     epochs: Epochs,
     aborted: Vec<AbortedTransaction>,
@@ -100,6 +109,8 @@ impl LogState {
             }
         }
 
+        // A missing or damaged snapshot must not prevent the repair. Only the producers in this segment's own
+        // batches are known then.
         let file = volume.read(&SegmentFile::Snapshot.path(partition, base))?.unwrap_or_default();
         let producers = snapshot::decode(&file).unwrap_or_default();
         Ok(Self { epochs, aborted, producers, last_epoch: 0, last_timestamp: 0 })
@@ -122,7 +133,8 @@ impl LogState {
             _ => self.cover(&lost)?.into(),
         };
 
-        // A follower whose last batch has an older epoch than the leader expects there would truncate it again and again.
+        // Each batch gets the leader epoch that the log has recorded for its offsets. A follower whose last
+        // batch had an older epoch than the leader expects would truncate that batch again and again.
         let mut batches = Vec::new();
         for item in batch::split(&contents) {
             let (mut header, batch) = item.map_err(io::Error::other)?;
@@ -136,8 +148,9 @@ impl LogState {
         Ok(Patch { hole: hole.clone(), may_lose_marker: is_open && !lost.is_empty(), batches })
     }
 
-    /// Empty batches, and the abort markers at these offsets. A consumer skips all records of a producer from the start of an aborted
-    /// transaction until it reads the marker.
+    /// Returns batches that cover `offsets`: the abort markers that were there, and empty batches for the
+    /// other offsets. The markers are needed because a consumer skips all records of a producer from the
+    /// start of an aborted transaction until it reads the marker.
     fn cover(&self, offsets: &Range<i64>) -> io::Result<Vec<u8>> {
         let mut batches = Vec::new();
         let mut next = offsets.start;
@@ -154,8 +167,9 @@ impl LogState {
     }
 
     fn abort_marker(&self, transaction: &AbortedTransaction) -> io::Result<Vec<u8>> {
-        // The index has neither the producer epoch nor the coordinator epoch of the lost marker. These values may be too low, but never too
-        // high, which would make the log refuse the producer's next batches or the coordinator's next markers.
+        // The index has neither the producer epoch nor the coordinator epoch of the lost marker. The epochs
+        // chosen here may be too low, but never too high. With too high an epoch, the log would refuse the
+        // producer's next batches or the coordinator's next markers.
         let known = self.producers.iter().find(|(id, _)| *id == transaction.producer_id);
         let epoch = ProducerEpoch(known.map_or(0, |(_, state)| state.epoch));
         let producer = Producer { id: ProducerId(transaction.producer_id), epoch };
