@@ -20,7 +20,10 @@ pub(super) fn restore_checkpoint(log: &Log) -> io::Result<()> {
     if log.cleaned_offset().is_some() || !SegmentList::read(&log.location())?.notes.allow_gaps() {
         return Ok(());
     }
-    warn!(partition = %log.partition(), "this log was compacted, but cleaner-offset-checkpoint does not list it: its entry is restored");
+    warn!(
+        partition = %log.partition(),
+        "this log was compacted, but cleaner-offset-checkpoint does not list it: its entry is restored"
+    );
 
     // The noted offset may be from before a truncation, so the next cleaning begins at the start of the log.
     let start = log.log_start_offset();

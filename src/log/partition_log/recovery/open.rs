@@ -197,7 +197,12 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     if start > end {
         // All records in the files were deleted before the stop, so the log continues empty at its start
         // offset.
-        warn!(partition = %log.partition(), start, end, "the log ends before its start offset; it continues empty at that offset");
+        warn!(
+            partition = %log.partition(),
+            start,
+            end,
+            "the log ends before its start offset; it continues empty at that offset"
+        );
         let permit = log.permit_before_start(end)?;
         for base in &listing.bases {
             remove_segment(log, &permit, *base)?;

@@ -146,7 +146,11 @@ pub(crate) fn load_producers(
 ) -> io::Result<Producers> {
     match load(log, listing, rows, segments, writer) {
         Err(error) if error.kind() == ErrorKind::InvalidData => {
-            warn!(partition = %log.partition(), %error, "the producer state is rebuilt from the start of a segment");
+            warn!(
+                partition = %log.partition(),
+                %error,
+                "the producer state is rebuilt from the start of a segment"
+            );
             let (snapshots, inside): (Vec<i64>, Vec<i64>) =
                 listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
             for at in inside {
@@ -290,7 +294,11 @@ pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Se
     }
     let aborted = replay.read(log, segment, from)?;
     if !aborted.is_empty() {
-        warn!(partition = %log.partition(), segment = segment.base_offset(), "the index of aborted transactions is rebuilt");
+        warn!(
+            partition = %log.partition(),
+            segment = segment.base_offset(),
+            "the index of aborted transactions is rebuilt"
+        );
     }
     segment.set_rebuilt_aborted(aborted);
 

@@ -98,7 +98,12 @@ pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Resu
         return Ok(());
     }
     if let Some(position) = start_of_foreign(volume, &directory, base, end)? {
-        warn!(partition = %log.partition(), segment = base, end, "another broker appended to this segment after the log was adopted: its records are removed here");
+        warn!(
+            partition = %log.partition(),
+            segment = base,
+            end,
+            "another broker appended to this segment after the log was adopted: its records are removed here"
+        );
         // The batches must be removed now: once the old directory is deleted, nothing shows that the file was
         // shared.
         gate::cut_copy(&Permit::UNUSED, volume, &path, position)?;

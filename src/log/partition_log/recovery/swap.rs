@@ -224,7 +224,11 @@ pub fn remove_replaced(log: &Log, sources: &[Arc<Segment>]) {
         let path = SegmentFile::Log.path(&log.directory(), source.base_offset());
         if let Err(error) = gate::remove_other_file(&log.log_dir().volume, &format!("{path}{DELETED_SUFFIX}"))
         {
-            debug!(partition = %log.partition(), %error, "cannot remove a replaced segment before its delay ends");
+            debug!(
+                partition = %log.partition(),
+                %error,
+                "cannot remove a replaced segment before its delay ends"
+            );
         }
     }
 }
@@ -240,7 +244,11 @@ pub fn discard(log: &Log, base_offset: i64) {
         let path = kind.path(&log.directory(), base_offset);
         for suffix in [CLEANED_SUFFIX, SWAP_SUFFIX] {
             if let Err(error) = gate::remove_other_file(&log.log_dir().volume, &format!("{path}{suffix}")) {
-                debug!(partition = %log.partition(), %error, "cannot remove a cleaned file; the next opening of the log removes it");
+                debug!(
+                    partition = %log.partition(),
+                    %error,
+                    "cannot remove a cleaned file; the next opening of the log removes it"
+                );
             }
         }
     }

@@ -240,7 +240,14 @@ fn end_log(
     let position = u64::from(found.end.position);
     if position < size {
         if let Some(reason) = &found.stopped_by {
-            warn!(partition = %log.partition(), segment = base, position, bytes = size - position, reason, "incomplete batch at the end of the log is truncated");
+            warn!(
+                partition = %log.partition(),
+                segment = base,
+                position,
+                bytes = size - position,
+                reason,
+                "incomplete batch at the end of the log is truncated"
+            );
         }
         if options.has_readers {
             gate::overwrite(&permit, &file, position..size)?;

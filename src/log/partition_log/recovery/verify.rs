@@ -140,7 +140,13 @@ impl Log {
             return;
         }
         if let Some(Hole { offsets, reason, .. }) = holes.first() {
-            error!(partition = %self.partition(), from = offsets.start, until = offsets.end, reason, "records are damaged and not served");
+            error!(
+                partition = %self.partition(),
+                from = offsets.start,
+                until = offsets.end,
+                reason,
+                "records are damaged and not served"
+            );
         }
         segment.set_holes(holes);
         self.log_dir().damaged.lock().insert(self.partition().clone());
