@@ -212,7 +212,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
     }
     let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
     // If a checksum confirms the start offset, any records between it and the first segment were lost, and
-    // must show as a hole. Otherwise the log begins with its first segment.
+    // must show as a hole. Otherwise the log begins no earlier than its first segment.
     let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
     let start = if is_certain { start } else { start.max(first_base) };
     log.change_epochs(|epochs| {
@@ -313,7 +313,8 @@ pub(crate) fn forget_epochs(log: &Log) -> std::io::Result<()> {
     write_epochs(&log.log_dir().volume, &log.directory(), &[])
 }
 
-/// Returns the base offset of the first of a log's `segments`.
+/// Returns the base offset of the first of a log's `segments`, or 0 if there are none. An open log has no
+/// segments for a moment while it restarts empty.
 pub(crate) fn first_offset(segments: &[Arc<Segment>]) -> Offset {
     segments.first().map_or(Offset::ZERO, |segment| offset(segment.base_offset()))
 }

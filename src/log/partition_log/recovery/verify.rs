@@ -70,8 +70,8 @@ impl Log {
         })
     }
 
-    /// Checks the batches at the positions `range` of a segment, and records any holes in the segment: damage
-    /// is not returned as an error. `range` must start at a batch. Waits for the disk.
+    /// Checks the batches at the positions `range` of a segment, and records any holes in the segment.
+    /// `range` must start at a batch. Waits for the disk.
     pub(crate) fn check(&self, segment: &Arc<Segment>, range: Range<u32>) -> Result<(), ReadError> {
         let (end_offset, end_position) = segment.tail();
         let Some(map) = self.map_again(segment, end_position)? else { return Ok(()) };
