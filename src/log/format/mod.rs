@@ -9,11 +9,9 @@ pub mod leader_epochs;
 
 use ketcd_base::types::Offset;
 
-/// Converts a raw offset of the log. A negative value becomes 0.
-///
-/// Negative offsets are refused where they are read: in batch headers, file names, checkpoints, producer
-/// snapshots and `ketcd-moved`. The exception is `ketcd-segments`, whose lines are trusted if their checksums
-/// match. So this function must not panic.
+/// Converts a raw offset of the log, which is never negative: every reader of batches and files refuses a
+/// negative offset. Each request passes this function, so only debug builds check that.
 pub(super) fn offset(raw: i64) -> Offset {
+    debug_assert!(raw >= 0, "the log has the negative offset {raw}");
     Offset::new(raw).unwrap_or_default()
 }

@@ -156,6 +156,11 @@ pub(crate) fn judge_border(before: &Map, end: &SegmentEnd, map: &Map, base: i64)
 
     let position = end.last_batch?.position;
     let (last, first) = header_at(before, position).zip(header_at(map, 0))?;
+    if next_position(0, &first) as usize > map.len() {
+        // The later batch is cut off. The judgement of its own segment covers it.
+        return None;
+    }
+
     let decreases = first.partition_leader_epoch < last.partition_leader_epoch;
     decreases.then(|| [hole(end.base_offset, position, last), hole(base, 0, first)])
 }
@@ -379,6 +384,7 @@ mod tests {
 
     use super::*;
     use crate::format::index::IndexSums;
+    use crate::segment::end::LastBatch;
     use crate::segment::list::{Header, Row};
     use crate::segment::scan::map_file;
     use crate::testing::topic_id;
@@ -405,6 +411,24 @@ mod tests {
             interval_bytes: 4096,
         };
         judge(&map_file(&volume, "segment").unwrap(), Scan::of_empty(100), None, evidence, |_| {}).unwrap()
+    }
+
+    #[test]
+    fn border_with_a_cut_batch_has_no_hole_beyond_the_file() {
+        let directory = support::directory_in_memory();
+        let volume = Volume::open(directory.path()).unwrap();
+        let segment = |name: &str, base_offset, partition_leader_epoch, length: usize| {
+            let mut header = BatchHeader { base_offset, partition_leader_epoch, ..BatchHeader::EMPTY };
+            let batch = header.write(&[1; 200 - BATCH_HEADER_BYTES]);
+            volume.write_rebuildable(name, &batch[..length]).unwrap();
+            (map_file(&volume, name).unwrap(), header)
+        };
+
+        let (earlier, last) = segment("earlier", 0, 5, 200);
+        let end = SegmentEnd { last_batch: Some(LastBatch::new(0, &last)), ..SegmentEnd::of_empty(0) };
+
+        assert!(judge_border(&earlier, &end, &segment("whole", 1, 4, 200).0, 1).is_some());
+        assert!(judge_border(&earlier, &end, &segment("cut", 1, 4, 150).0, 1).is_none());
     }
 
     #[test]

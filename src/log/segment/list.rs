@@ -134,6 +134,12 @@ impl Notes {
         self.cleaned.is_some() || self.segment_with_gaps.is_some()
     }
 
+    fn has_negative_offset(self) -> bool {
+        let copy_end = self.clean_copy.map(|copy| copy.end);
+        let offsets = [self.log_start, self.cleaned, self.removed_end, self.segment_with_gaps, copy_end];
+        offsets.into_iter().flatten().any(i64::is_negative)
+    }
+
     /// Combines this line with the notes of the `earlier` lines.
     fn or(self, earlier: Self) -> Self {
         let earlier_copy = if self.epoch.is_none() { earlier.clean_copy } else { None };
@@ -167,7 +173,15 @@ impl Line {
         if u32::from_str_radix(sum, 16) != Ok(crc32c(json.as_bytes())) {
             return None;
         }
-        serde_json::from_str(json).ok()
+        serde_json::from_str(json).ok().filter(|line: &Self| !line.has_negative_offset())
+    }
+
+    fn has_negative_offset(&self) -> bool {
+        match self {
+            Self::Header(_) => false,
+            Self::Row(row) => row.end.base_offset < 0 || row.end.offset < 0,
+            Self::Notes(notes) => notes.has_negative_offset(),
+        }
     }
 }
 
@@ -260,6 +274,17 @@ mod tests {
     fn row(position: u32) -> Row {
         let end = SegmentEnd { position, offset: position.into(), ..SegmentEnd::of_empty(0) };
         Row { end, indexes: IndexSums::default(), epochs: vec![(3, 0)], aborted: None }
+    }
+
+    #[test]
+    fn line_with_a_negative_offset_ends_the_list_although_its_checksum_matches() {
+        let notes = Notes { removed_end: Some(-5), ..Notes::default() };
+        let negative_row = Row { end: SegmentEnd::of_empty(-5), ..row(0) };
+
+        for line in [notes.encode(), negative_row.encode()] {
+            let rows = Rows::decode(&[header(1).encode(), row(100).encode(), line].concat(), header(1));
+            assert_eq!((rows.len(), rows.notes, rows.has_rest), (1, Notes::default(), true));
+        }
     }
 
     #[test]
