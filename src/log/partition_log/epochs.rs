@@ -1,4 +1,4 @@
-//! The leader epochs of a log, which stay in memory while it is closed.
+//! Keeps the leader epochs of a log with their start offsets. They stay in memory while the log is closed.
 
 use std::sync::atomic::{AtomicBool, AtomicI32, Ordering};
 
@@ -14,9 +14,9 @@ use crate::segment::list::Row;
 #[derive(Debug)]
 pub(super) struct EpochCache {
     pub entries: Mutex<Epochs>,
-    /// The newest of the entries, -1 if there is none.
+    /// The newest epoch in `entries`, or -1 if there is no entry. Appends read it without the lock.
     latest: AtomicI32,
-    /// Whether `leader-epoch-checkpoint` lacks changes of the entries.
+    /// Whether `entries` has changes that are not in the file `leader-epoch-checkpoint` yet.
     pub is_dirty: AtomicBool,
 }
 
@@ -29,15 +29,17 @@ impl EpochCache {
 }
 
 impl Log {
-    /// The newest leader epoch in the log.
+    /// Returns the newest leader epoch of the log, or `None` if the log has no epoch.
     pub fn latest_epoch(&self) -> Option<LeaderEpoch> {
         let latest = self.epochs.latest.load(Ordering::Acquire);
         (latest >= 0).then_some(LeaderEpoch(latest))
     }
 
-    /// Starts leader epoch `epoch` at the log's end. Call before the first append of the epoch.
-    /// An epoch that is not newer than the latest changes nothing. Writes no file: the next sync writes the checkpoint, and recovery
-    /// rebuilds lost entries from the batches.
+    /// Starts the leader epoch `epoch` at the log's end. Call it before the first append of that epoch. An
+    /// epoch that is not newer than the latest epoch changes nothing.
+    ///
+    /// No file is written. The next sync writes the checkpoint, and recovery rebuilds lost entries from the
+    /// batches.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) {
         self.assign_epoch(epoch, self.log_end.load(Ordering::Acquire));
     }
@@ -46,7 +48,8 @@ impl Log {
         self.change_epochs(|epochs| epochs.assign(epoch.get(), start_offset));
     }
 
-    /// Changes the epochs; `change` returns whether it changed them.
+    /// Applies `change` to the leader epochs. `change` must return whether it has changed them, so that the
+    /// next sync writes the checkpoint.
     pub(crate) fn change_epochs(&self, change: impl FnOnce(&mut Epochs) -> bool) {
         let mut epochs = self.epochs.entries.lock();
         if change(&mut epochs) {
@@ -55,13 +58,14 @@ impl Log {
         }
     }
 
-    /// The end of `epoch` in this log (`OffsetForLeaderEpoch`): the largest epoch not above it, and the offset where the next one
-    /// begins. `None` if the epoch is newer than the log's latest, or the log has none.
+    /// Answers OffsetForLeaderEpoch: returns the log's largest epoch that is not above `epoch`, and the
+    /// offset at which that epoch ends. Returns `None` if `epoch` is newer than all epochs of the log, or if
+    /// the log has no epoch.
     pub fn end_offset_for_epoch(&self, epoch: LeaderEpoch) -> Option<(LeaderEpoch, Offset)> {
         self.epochs.entries.lock().end_offset_for(epoch, self.log_end_offset())
     }
 
-    /// The leader epoch of the record at `offset`.
+    /// Returns the leader epoch of the record at `offset`.
     pub fn epoch_of(&self, offset: Offset) -> Option<LeaderEpoch> {
         self.epochs.entries.lock().epoch_of(offset.get()).map(LeaderEpoch)
     }
@@ -76,7 +80,7 @@ impl Log {
         Some(Row { end, indexes, epochs, aborted: None })
     }
 
-    /// All epochs and their start offsets, for checkpoints.
+    /// Returns all leader epochs with their start offsets, in the form that checkpoints store.
     pub(crate) fn epoch_entries(&self) -> Vec<(i32, i64)> {
         self.epochs.entries.lock().entries().to_vec()
     }

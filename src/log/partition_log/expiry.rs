@@ -1,8 +1,22 @@
-//! Which followers may have missed tombstones and markers that compaction has removed (rule F9).
+//! Decides which followers may have missed a tombstone or a transaction marker that compaction has removed
+//! (rule F9). Such a follower would keep a deleted key or an open transaction, so it must copy the log again.
 //!
-//! A follower has missed none if it is beyond the last removed one. That alone would never let a new copy end. So a leader remembers the
-//! followers whose copies are complete so far, and its cleaner keeps what they have not reached. A new leader does not know them: there,
-//! a follower shows that its copy can go on ([`clean_copy`](super::write::clean_copy)).
+//! A follower that fetches beyond the last removed tombstone or marker has missed nothing. But with only that
+//! test, a new follower could never finish, because its copy begins before that offset. So the leader
+//! remembers the followers whose copies are complete so far, and its cleaner keeps the tombstones and markers
+//! that those followers have not reached.
+//!
+//! For example, the cleaner has removed a tombstone at offset 699, so `removed_end` is 700.
+//!
+//! 1. Follower A returns from an outage and fetches at 400. It may have the record that the tombstone
+//!    deleted, so it must copy the log again.
+//! 2. Follower B is empty and fetches at the log start offset. The leader remembers B, and accepts its later
+//!    fetches at 200 and 400. The cleaner keeps a tombstone at 800 until B has passed it.
+//! 3. If B stops fetching for 30 seconds, the cleaner may remove the tombstone at 800. The leader then
+//!    forgets B, which must copy the log again too.
+//!
+//! A new leader does not know which followers were copying. A follower shows such a leader that its copy can
+//! go on, as [`clean_copy`](super::write::clean_copy) describes.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -15,9 +29,10 @@ use super::Log;
 use crate::format::offset;
 use crate::segment::list::{CleanCopy, Notes};
 
-/// A follower without a fetch for this long is absent, and holds nothing back.
+/// A follower that has not fetched for this long is absent, so the cleaner stops keeping tombstones for it.
 const ABSENT_AFTER: Duration = Duration::from_secs(30);
-/// A follower that fetches the same offset for this long is stuck, so the cleaner stops keeping tombstones for it.
+/// A follower that fetches the same offset for this long is stuck, so the cleaner stops keeping tombstones
+/// for it.
 const STALLED_AFTER: Duration = Duration::from_secs(300);
 
 /// A follower's fetch of committed records.
@@ -26,16 +41,18 @@ pub struct FollowerFetch {
     pub follower: BrokerId,
     pub offset: Offset,
     pub leader_epoch: LeaderEpoch,
-    /// The follower needs no tombstone or marker before this offset: see [`Log::end_of_clean_copy`].
+    /// The follower needs no tombstone or marker before this offset. It gets the value from
+    /// [`Log::end_of_clean_copy`].
     pub clean_end: Offset,
 }
 
 /// Tracks which followers are copying the log, and so which tombstones the cleaner must keep. It does no I/O.
 #[derive(Debug, Default)]
 pub(crate) struct Expiry {
-    /// The offset after the last tombstone or marker that is removed.
+    /// The offset after the last tombstone or marker that compaction has removed.
     pub removed_end: i64,
-    /// The note of this replica's own copy, as in its list.
+    /// How far the leaders had compacted their logs when this replica copied from them. The value is a copy
+    /// of the note in `ketcd-segments`.
     pub clean_copy: Option<CleanCopy>,
     complete: BTreeMap<BrokerId, Progress>,
 }
@@ -49,7 +66,8 @@ struct Progress {
 
 impl Expiry {
     pub fn fetched(&mut self, fetch: FollowerFetch, log_start: Offset, now: Duration) {
-        // After a truncation, or an epoch of another leader, the follower may have records from another log.
+        // A copy is not continued if the follower has truncated its log, or if another broker may have led in
+        // between. The follower may then have records from another log.
         let continued = self.complete.remove(&fetch.follower).filter(|before| {
             before.last.offset <= fetch.offset && fetch.leader_epoch <= before.last.leader_epoch.next()
         });
@@ -66,14 +84,16 @@ impl Expiry {
         fetch.offset.get() < self.removed_end && !self.complete.contains_key(&fetch.follower)
     }
 
-    /// The lowest offset that a copying follower still needs. Tombstones and markers at or after it must stay.
+    /// Returns the lowest offset that a copying follower still needs. Tombstones and markers at or after it
+    /// must stay. Returns `i64::MAX` if no follower is copying.
     pub fn kept_from(&self, now: Duration) -> i64 {
         let is_copying =
             |one: &&Progress| now < one.fetched_at + ABSENT_AFTER && now < one.advanced_at + STALLED_AFTER;
         self.complete.values().filter(is_copying).map(|one| one.last.offset.get()).min().unwrap_or(i64::MAX)
     }
 
-    /// Notes that tombstones or markers before `end` are about to be removed.
+    /// Records that tombstones or markers before `end` are about to be removed, and forgets the followers
+    /// that have not reached `end`.
     pub fn removed(&mut self, end: i64) {
         self.removed_end = self.removed_end.max(end);
         self.complete.retain(|_, one| one.last.offset.get() >= end);
@@ -104,25 +124,29 @@ impl Log {
         Ok(())
     }
 
-    /// The offset after the last tombstone or marker that compaction has removed. It is known once the log has been open.
+    /// Returns the offset after the last tombstone or marker that compaction has removed. The value is 0
+    /// until the log has been opened once.
     pub fn removed_end(&self) -> Offset {
         offset(self.expiry.lock().as_ref().map_or(0, |expiry| expiry.removed_end))
     }
 
-    /// To be called before the records for a follower are read.
+    /// Records the progress of a follower, so that the cleaner keeps the tombstones and markers that the
+    /// follower has not reached. Call it before reading the records for the fetch.
     pub fn note_fetch(&self, fetch: FollowerFetch) {
         if self.config_ref().cleanup_compact || self.removed_end() > Offset::ZERO {
             self.lock_expiry().fetched(fetch, self.log_start_offset(), self.log_dir().clock.elapsed());
         }
     }
 
-    /// Whether the follower may lack a removed tombstone or marker for its records. To be called after the read, which a cleaning may have
-    /// overtaken.
+    /// Whether the follower may lack a tombstone or marker that its records need and that compaction has
+    /// removed. Call it after reading the records for the fetch, because the cleaner may have run during that
+    /// read.
     pub fn has_missed_removals(&self, fetch: FollowerFetch) -> bool {
         self.expiry.lock().as_ref().is_some_and(|expiry| expiry.has_missed(fetch))
     }
 
-    /// The offset up to which the cleaner has removed all replaced and aborted records; 0 if the log was never compacted.
+    /// Returns the offset up to which the cleaner has removed all superseded and aborted records, or 0 if the
+    /// log was never compacted.
     pub fn cleaned_end(&self) -> Offset {
         offset(self.cleaned_offset().unwrap_or_default())
     }

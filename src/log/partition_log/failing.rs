@@ -1,6 +1,7 @@
-//! Logs that cannot be opened or written although their directory is online (rule B5).
+//! Tracks a log that cannot be opened or written although its log directory is online (rule B5).
 //!
-//! The error number does not decide whether a log works. The log stores the operation that failed, and works again when a retry succeeds.
+//! The error number does not decide whether a log works. Instead, the log remembers the operation that
+//! failed, and counts as working again when [`Log::try_again`] repeats that operation successfully.
 
 use std::io;
 use std::path::PathBuf;
@@ -18,50 +19,53 @@ use crate::error::Unusable;
 use crate::format::file_names::SegmentFile;
 use crate::log_dir::gate::{self, Permit};
 
-/// Writes count as failing when they have failed for this long: a moment without free descriptors must not move leaderships.
+/// A log counts as failing only when its writes have failed for this long. A brief shortage of file
+/// descriptors must not move leaderships.
 const FAILING_AFTER_MS: Millis = 900;
 
-/// Whether a log accepts records.
+/// Says whether a log accepts records, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LogHealth {
-    /// It accepts records.
+    /// The log accepts records.
     Works,
-    /// It can be read; its disk is full, or its writes keep failing.
+    /// The log can be read, but its disk is full or its writes keep failing.
     NotWritten,
-    /// Its disk does not respond, or has not responded reliably since a hang. What is in memory can be read.
+    /// The log's disk does not respond, or has not responded reliably since a hang. Records that are in
+    /// memory can still be read.
     Hangs,
-    /// The last attempt to open its files failed.
+    /// The last attempt to open the log's files failed.
     NotOpened,
-    /// Its directory failed.
+    /// The log directory has failed.
     Offline,
 }
 
-/// A log that keeps failing, for an operator.
+/// Describes a log that keeps failing, for a report to an operator.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FailingLog {
     pub partition: TopicPartition,
-    /// [`LogHealth::NotOpened`] or [`LogHealth::NotWritten`].
+    /// Either [`LogHealth::NotOpened`] or [`LogHealth::NotWritten`].
     pub health: LogHealth,
-    /// Its directory.
+    /// The directory that has the log's files.
     pub path: PathBuf,
     pub cause: String,
 }
 
-/// An operation on a log's files.
+/// An operation on a log's files that can fail and be repeated.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum Attempt {
     Open,
     /// The append of a batch with this header and size.
     Append(BatchHeader, usize),
     Sync,
-    /// The write of a point, or of the index entries between two.
+    /// The write of a point for recovery, or of the index entries between two points.
     Point,
-    /// The search for the file of the active segment.
+    /// The check that the file of the active segment still exists.
     Find,
 }
 
 impl Attempt {
-    /// Whether its failure is stored in place of an `earlier` one. A point must not hide a failure that costs records.
+    /// Whether a failure of this operation is remembered in place of an `earlier` failure. A failed point
+    /// must not hide a failure that costs records.
     const fn replaces(self, earlier: Self) -> bool {
         !matches!(self, Self::Point) || matches!(earlier, Self::Point | Self::Open)
     }
@@ -71,7 +75,7 @@ impl Attempt {
 #[derive(Debug, Default)]
 pub(super) struct FailureState {
     last: Mutex<Option<Box<LogFailure>>>,
-    /// Whether that failure is that the file of the active segment is permanently missing.
+    /// Whether the file of the active segment has been missing for so long that appends are refused.
     pub lacks_active_file: AtomicBool,
 }
 
@@ -80,17 +84,18 @@ pub(super) struct FailureState {
 struct LogFailure {
     attempt: Attempt,
     cause: String,
-    /// The log's end at that time.
+    /// The log end offset at the time of the failure.
     end: Offset,
-    /// The first failure since the log worked, on [`ketcd_base::types::Clock::elapsed_ms`].
+    /// The time of the first failure since the log last worked, on the scale of
+    /// [`ketcd_base::types::Clock::elapsed_ms`].
     since_ms: Millis,
     health: LogHealth,
-    /// [`Log::try_again`] is in the log's queue.
+    /// Whether a job of [`Log::try_again`] is already in the log's queue.
     is_queued: bool,
 }
 
 impl Log {
-    /// Whether the log accepts records, as of the last check. Reads memory only.
+    /// Returns whether the log accepts records, as the last check found. Does not touch the disk.
     pub fn health(&self) -> LogHealth {
         let log_dir = self.log_dir();
         let own = self.failure.last.lock().as_ref().map_or(LogHealth::Works, |failure| failure.health);
@@ -108,10 +113,11 @@ impl Log {
         self.failure.last.lock().is_some()
     }
 
-    /// Repeats the operation that failed, without records. `is_replaceable`: another replica has all committed records. A log whose files were
-    /// removed is then closed and found damaged. Otherwise it keeps its open files, which are the last that have the records.
+    /// Repeats the operation that failed, without appending records, and returns whether the log works again.
     ///
-    /// Returns whether the log works again.
+    /// `is_replaceable` says that another replica has all committed records. In that case, a log whose files
+    /// were removed is closed, and reopening it finds the damage. Otherwise the log keeps its removed files
+    /// open, because they are the last copy of the records.
     pub fn try_again(self: &Arc<Self>, is_replaceable: bool) -> MaybeFuture<bool> {
         let was_queued = |failure: &mut LogFailure| std::mem::replace(&mut failure.is_queued, true);
         if self.failure.last.lock().as_deref_mut().is_none_or(was_queued) {
@@ -123,7 +129,8 @@ impl Log {
                 Err(Unusable::Io(_) | Unusable::DiskFull { .. }) => {
                     log.failure.last.lock().iter_mut().for_each(|failure| failure.is_queued = false);
                 }
-                // Damage, or a failed directory, is reported and repaired in its own way.
+                // The failure also ends if the log is damaged or its directory has failed. Other code reports
+                // and repairs those cases.
                 _ => log.end_failure(|_| true),
             }
             repeated
@@ -143,13 +150,13 @@ impl Log {
             Attempt::Find => self.check_active_file(),
             Attempt::Sync => self.sync_now().map(drop),
             Attempt::Point => self.check_active_file().and_then(|()| writer.repeat_point(self)),
-            // Other batches were appended since.
+            // Later appends have succeeded, so the log works.
             Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
             Attempt::Append(header, size) => {
                 let header = BatchHeader { base_offset: writer.end.offset, ..header };
                 let log_dir = self.log_dir();
                 writer.make_room(self, &header, size, log_dir.clock.latest_ms(), &self.config())?;
-                // Zeros are what the file has after its last batch.
+                // The test writes zeros, because the file has zeros after its last batch anyway.
                 let end = u64::from(writer.end.position);
                 let written = gate::overwrite(&Permit::UNUSED, &writer.file, end..end + size as u64);
                 let written = written.map_err(|error| log_dir.write_error("append", error));
@@ -184,7 +191,8 @@ impl Log {
         self.end_failure(|failure| matches!(failure.attempt, Attempt::Open));
     }
 
-    /// To be called when another file has become the active segment.
+    /// Ends the failure that the removal of the active segment's file has caused. Call it when another file
+    /// has become the active segment.
     pub(crate) fn forget_removed_file(&self) {
         self.end_failure(|failure| matches!(failure.attempt, Attempt::Find));
     }
@@ -201,7 +209,8 @@ impl Log {
         }
     }
 
-    /// `health_after` gets the time since the first failure.
+    /// Remembers that `attempt` has failed. `health_after` gets the milliseconds since the first failure, and
+    /// returns the log's health.
     fn note_failure(&self, attempt: Attempt, error: &Unusable, health_after: impl Fn(Millis) -> LogHealth) {
         let log_dir = self.log_dir();
         let cause = match error {
@@ -233,7 +242,7 @@ impl Log {
         if before == Some(health) {
             return;
         }
-        // A full disk is logged once, not for each of its logs.
+        // A full disk is reported once, and not again for each log on it.
         if health != LogHealth::Works && !log_dir.is_full() {
             let what = if health == LogHealth::NotOpened { "opened" } else { "written" };
             warn!(partition = %self.partition(), path = %self.path().display(), cause, "a log cannot be {what}");
@@ -253,7 +262,8 @@ impl Log {
         }
     }
 
-    /// Why the log keeps failing, unless the state of its directory explains it.
+    /// Describes why the log keeps failing. Returns `None` if the log works, or if the state of its log
+    /// directory explains the failure.
     pub(crate) fn failing(&self) -> Option<FailingLog> {
         let LogFailure { health, cause, .. } = *self.failure.last.lock().clone()?;
         let is_own = match health {

@@ -1,7 +1,9 @@
-//! One log: its offsets, leader epochs and segments. Only this module and those inside it see the fields of [`Log`].
+//! Defines [`Log`], which is one partition's offsets, leader epochs and segments. Only this module and its
+//! submodules see the fields of that type.
 //!
-//! A log is *closed* (no file, no map, a few hundred bytes) or *open*, with a [`writer`] in its [`writer_queue`]. [`mod@write`] and
-//! [`read`] use an open log, and [`recovery`] opens and closes it.
+//! A *closed* log has no open file and no memory map, and takes a few hundred bytes. An *open* log has a
+//! [`writer`], which is the state that appends change. The [`writer_queue`] gives the writer to one thread at
+//! a time. The modules [`mod@write`] and [`read`] use an open log, and [`recovery`] opens and closes it.
 
 mod epochs;
 pub(super) mod expiry;
@@ -49,7 +51,7 @@ use super::removal_reason::RemovalReason;
 use super::segment::Segment;
 use super::segment::list::Header;
 
-/// The logs of a broker.
+/// All logs of a broker, by partition.
 pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
 
 /// One partition's log. Cheap while idle; shared by all readers and writers of the partition.
@@ -67,7 +69,7 @@ pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
 /// thread reads the offsets one by one, so it may see values from before and after a change.
 #[derive(Debug)]
 pub struct Log {
-    /// See [`Log::log_dir`].
+    /// The log directory that has the log's files. It changes only in [`Log::change_dir`].
     log_dir: ArcSwap<LogDir>,
     partition: TopicPartition,
     topic_id: TopicId,
@@ -94,14 +96,15 @@ pub struct Log {
     /// a damaged log it may lie beyond the last intact record.
     recovery_point: AtomicI64,
     size_bytes: AtomicU64,
-    /// Largest timestamp of the first segment, as of the last retention check or close; [`Millis::MIN`] before the first.
+    /// The largest timestamp of the first segment, as the last retention check or the last close found it. It
+    /// is [`Millis::MIN`] while it is unknown, which makes a retention check due.
     first_largest_timestamp: AtomicI64,
-    /// Whether the offsets above and the open transactions are known. Otherwise the log must be opened first, for example after an unclean
-    /// stop.
+    /// Whether the log's offsets and open transactions are known. If they are not, for example after an
+    /// unclean stop, the log must be opened to find them.
     recovered: AtomicBool,
-    /// See [`Log::lacks_end`].
+    /// Whether the last attempt to open the log found that its end is missing ([`Log::lacks_end`]).
     lacks_end: AtomicBool,
-    /// See [`Log::lacks_directory`].
+    /// Whether the log's whole directory was gone when its end was found missing ([`Log::lacks_directory`]).
     lacks_directory: AtomicBool,
     /// The segments of an open log; `None` while the log is closed.
     ///
@@ -109,14 +112,17 @@ pub struct Log {
     /// appends. During a roll or a truncation the last segment may be another one, and while a job restarts
     /// the log the list is briefly empty.
     segments: ArcSwapOption<Vec<Arc<Segment>>>,
-    /// Write-locked while segment files are renamed, read-locked while one is opened by name.
+    /// This lock is held for writing while segment files are renamed, and for reading while a segment file is
+    /// opened by its name.
     swapping: RwLock<()>,
-    /// See [`Log::has_uncommitted_reads`].
+    /// The number of readers that may hold records beyond the high watermark. A truncation must not overwrite
+    /// their bytes ([`Log::has_uncommitted_reads`]).
     uncommitted_reads: AtomicU32,
     /// The file `ketcd-segments`. Lock order: `swapping`, the files of a segment's indexes, the lock of this
     /// list.
     list: SegmentList,
-    /// `None` unless the log is compacted.
+    /// What compaction has removed, and which followers are still copying the log. It is `None` unless the
+    /// log is compacted.
     expiry: Mutex<Option<Box<Expiry>>>,
     epochs: EpochCache,
     /// The transactions that hold back the last stable offset. That offset is not stored:
@@ -127,9 +133,9 @@ pub struct Log {
     syncs: Syncs,
     failure: FailureState,
     usage: Usage,
-    /// Called after every append; see [`Log::on_append`].
+    /// The listener that [`Log::on_append`] has set.
     appended: Callback<dyn Fn(Offset, usize) + Send + Sync>,
-    /// Called when the log is found damaged; see [`Log::on_damage`].
+    /// The listener that [`Log::on_damage`] has set.
     damaged: Callback<dyn Fn() + Send + Sync>,
 }
 
@@ -179,7 +185,6 @@ impl Log {
         &self.partition
     }
 
-    /// The topic's id.
     pub const fn topic_id(&self) -> TopicId {
         self.topic_id
     }
@@ -188,29 +193,30 @@ impl Log {
         self.log_dir().directory_id
     }
 
-    /// Offset of the first record that may be read here. Grows by retention, DeleteRecords and tiering: a tiered partition has earlier
-    /// records in the bucket.
+    /// Returns the offset of the first record that may be read from this log. Retention, DeleteRecords and
+    /// tiering raise it. A tiered partition may have earlier records in the bucket.
     #[inline]
     pub fn log_start_offset(&self) -> Offset {
         offset(self.log_start.load(Ordering::Acquire))
     }
 
-    /// Offset that the next record gets. Only a lower bound before [`Log::ready`] has succeeded once.
+    /// Returns the offset that the next record will get. Until [`Log::ready`] has succeeded once, the value
+    /// is only a lower bound.
     #[inline]
     pub fn log_end_offset(&self) -> Offset {
         offset(self.log_end.load(Ordering::Acquire))
     }
 
-    /// End of the committed records, as last set by [`Log::update_high_watermark`].
+    /// Returns the offset after the last committed record, which [`Log::update_high_watermark`] raises.
     #[inline]
     pub fn high_watermark(&self) -> Offset {
         offset(self.high_watermark.load(Ordering::Acquire))
     }
 
-    /// Moves the high watermark forward to `to`, at most to the log's end. The caller ensures that the records are committed.
-    /// Returns the new high watermark.
+    /// Raises the high watermark to `to`, but not beyond the log's end, and returns the new high watermark.
+    /// The caller ensures that the records are committed.
     ///
-    /// Several threads may call this concurrently: only a truncation moves it back.
+    /// Several threads may call this concurrently, because only a truncation lowers the high watermark.
     pub fn update_high_watermark(&self, to: Offset) -> Offset {
         let to = to.get().min(self.log_end.load(Ordering::Acquire));
         let before = self.high_watermark.fetch_max(to, Ordering::AcqRel);
@@ -218,22 +224,22 @@ impl Log {
         offset(before.max(to))
     }
 
-    /// All records below this offset are synced.
+    /// Returns the offset below which all records are synced to the disk.
     pub fn recovery_point(&self) -> Offset {
         offset(self.recovery_point.load(Ordering::Acquire))
     }
 
-    /// Bytes of all segments, without the zeros after the last record.
+    /// Returns the size of all segments, not counting the zeros that follow the last record in a file.
     pub fn size_bytes(&self) -> u64 {
         self.size_bytes.load(Ordering::Relaxed)
     }
 
-    /// The current configuration.
+    /// Returns the topic's configuration, as [`Log::update_config`] last set it.
     pub fn config(&self) -> Arc<TopicConfig> {
         self.config.load_full()
     }
 
-    /// Changes the configuration, from the next operation on.
+    /// Replaces the topic's configuration. The change applies from the next operation on.
     pub fn update_config(&self, config: Arc<TopicConfig>) {
         // Storing a new value is expensive, because it visits every thread.
         if !Arc::ptr_eq(&self.config.load(), &config) {
@@ -241,13 +247,15 @@ impl Log {
         }
     }
 
-    /// Whether the log's offsets are known. Otherwise the log must be opened first, for example after an unclean stop.
+    /// Whether the log's offsets are known. If they are not, for example after an unclean stop, the log must
+    /// be opened to find them.
     #[inline]
     pub fn is_recovered(&self) -> bool {
         self.recovered.load(Ordering::Acquire)
     }
 
-    /// Whether its recovery is queued or runs. A recovery that has failed or found damage has ended.
+    /// Whether the log's recovery is queued or running. A recovery that has failed or has found damage counts
+    /// as ended.
     pub fn is_recovering(&self) -> bool {
         !self.is_recovered() && self.is_busy() && !self.has_failed() && self.log_dir().check().is_ok()
     }
@@ -264,7 +272,8 @@ impl Log {
         self.settled()
     }
 
-    /// Whether the log can be used now. Otherwise this starts its recovery, unless that is queued already: callers may ask again and again.
+    /// Whether the log can be used now. If the log still needs its recovery, this call starts it. No second
+    /// recovery is queued, so a caller may poll.
     pub fn is_ready(self: &Arc<Self>) -> bool {
         if self.log_dir().check().is_err() {
             return false;
@@ -280,8 +289,10 @@ impl Log {
         !self.is_busy() && self.durable_end_offset() == self.log_end_offset()
     }
 
-    /// Waits until all earlier operations on the log are done, recovering it first if needed: no operation of an earlier role is in
-    /// progress then. With `ketcd.flush=ack` also waits until they are synced, because only synced records count.
+    /// Waits until all earlier operations on the log are done, and recovers the log first if it needs that. A
+    /// replica that changes its role thus knows that no operation of its earlier role is still in progress.
+    ///
+    /// With `ketcd.flush=ack`, this also waits for a sync, because only synced records count in such a topic.
     pub fn settled(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         let settled = self.submit(|log, state| log.writer(state).map(drop));
         if !self.config_ref().flush_ack {
@@ -294,7 +305,7 @@ impl Log {
         }))
     }
 
-    /// The state of the log's idempotent producers, by id.
+    /// Returns the state of the log's idempotent producers, ordered by producer id.
     pub fn producers(self: &Arc<Self>) -> MaybeFuture<Result<Vec<ProducerEntry>, Unusable>> {
         if let WriterState::Open(writer) = &self.writes.queue.lock().state {
             return MaybeFuture::Ready(Ok(writer.producers.describe()));
@@ -310,12 +321,12 @@ impl Log {
         })
     }
 
-    /// The first offset that was never cleaned; `None` if the log was never compacted.
+    /// Returns the first offset that compaction has never cleaned, or `None` if the log was never compacted.
     pub(super) fn cleaned_offset(&self) -> Option<i64> {
         self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, &self.partition)
     }
 
-    /// Name of the partition's directory, relative to the volume.
+    /// Returns the name of the partition's directory, relative to the volume, for example `orders-3`.
     pub(super) fn directory(&self) -> String {
         self.partition.to_string()
     }
@@ -336,7 +347,7 @@ impl Log {
         self.config.load()
     }
 
-    /// The segments in order, the active one last; `None` while the log is closed.
+    /// Returns the segments in offset order, with the active segment last, or `None` while the log is closed.
     pub(super) fn segments(&self) -> Option<Arc<Vec<Arc<Segment>>>> {
         self.segments.load_full()
     }
@@ -349,7 +360,8 @@ impl Log {
         self.segments_ref().as_ref().is_some_and(|all| contains(all, segment))
     }
 
-    /// Replaces the segments. Waits until no other thread uses the index files of those that leave the log.
+    /// Replaces the log's segments. Waits until no other thread uses the index files of the segments that
+    /// leave the log.
     pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
         debug_assert!(
             segments.as_deref().is_none_or(are_in_order),
@@ -375,31 +387,38 @@ impl Log {
         self.set_segments(Some(segments));
     }
 
-    /// Sets the listener that is called after every append, in order, before the append returns. Other appends wait meanwhile: it must
-    /// be short and must not append. Only the first call of `on_append` has an effect. With `ketcd.flush=ack` the listener is called
-    /// after each sync, once for all appends that the sync covers.
+    /// Sets the listener that is called after every append, in order, before the append returns. The listener
+    /// gets the new end offset and the number of appended bytes. Other appends wait while it runs, so it must
+    /// be short and must not append.
+    ///
+    /// With `ketcd.flush=ack`, the listener is called after each sync instead, once for all appends that the
+    /// sync covers. Only the first call of `on_append` has an effect.
     pub fn on_append(&self, listener: impl Fn(Offset, usize) + Send + Sync + 'static) {
         self.appended.set(Box::new(listener));
     }
 
-    /// Sets the listener that is called each time the log's files are opened and found damaged. It runs before the error is returned,
-    /// on a storage thread that holds no lock. Only the first call of `on_damage` has an effect.
+    /// Sets the listener that is called each time the log's files are opened and found damaged. It runs
+    /// before the error is returned, on a storage thread that holds no lock. Only the first call of
+    /// `on_damage` has an effect.
     pub fn on_damage(&self, report: impl Fn() + Send + Sync + 'static) {
         self.damaged.set(Box::new(report));
     }
 
-    /// Whether the last attempt to open the log has failed with [`Unusable::EndMissing`]. Unlike [`Log::damage`], this is already known
-    /// when the listener of [`Log::on_damage`] runs, and also while a storage thread works on the log.
+    /// Whether the last attempt to open the log has failed with [`Unusable::EndMissing`]. Unlike
+    /// [`Log::damage`], this is already known when the listener of [`Log::on_damage`] runs, and also while a
+    /// storage thread works on the log.
     pub fn lacks_end(&self) -> bool {
         self.lacks_end.load(Ordering::Acquire)
     }
 
-    /// Whether the log [lacks its end](Log::lacks_end) because its whole directory is gone, which a power failure does not explain.
+    /// Whether the log [lacks its end](Log::lacks_end) because its whole directory is gone. A power failure
+    /// cannot explain such a loss.
     pub fn lacks_directory(&self) -> bool {
         self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
     }
 
-    /// Notes what the log lacks, and calls the listener of [`Log::on_damage`]. Waits for the disk.
+    /// Records whether the log lacks its end or its directory, and calls the listener of [`Log::on_damage`].
+    /// Waits for the disk.
     pub(super) fn report_damage(&self, error: &Unusable) {
         if matches!(error, Unusable::EndMissing { .. }) {
             let is_gone = matches!(self.log_dir().volume.list(&self.directory()), Ok(None));
@@ -424,7 +443,8 @@ impl Log {
         }
     }
 
-    /// Reports `size_bytes` of appends to the listener: everything before `end` is synced.
+    /// Tells the listener of [`Log::on_append`] that `size_bytes` of appends, and all records before `end`,
+    /// are now synced.
     pub(super) fn publish_synced(&self, end: Offset, size_bytes: usize) {
         if size_bytes > 0
             && let Some(listener) = self.appended.get()
@@ -433,12 +453,13 @@ impl Log {
         }
     }
 
-    /// Passes a removal of this partition's records through the gate (rule S14).
+    /// Asks the log directory's gate for a permit to remove these `offsets` of the partition. The gate
+    /// refuses offsets that the evidence in `reason` does not cover (rule S14).
     pub fn permit(&self, reason: RemovalReason, offsets: Range<i64>) -> Result<Permit, Unusable> {
         self.log_dir().permit(&self.partition, reason, offsets)
     }
 
-    /// Permits the removal of the files before `end`, if the log begins no earlier.
+    /// Returns a permit to remove the files before `end`. Fails if the log start offset is below `end`.
     pub(super) fn permit_before_start(&self, end: i64) -> Result<Permit, Unusable> {
         self.permit(RemovalReason::BeforeStart { start: self.log_start_offset() }, 0..end)
     }
@@ -494,7 +515,8 @@ impl Log {
         );
     }
 
-    /// The log directory for a read. Fails while the directory is offline.
+    /// Returns the log directory for a read, and marks the log as recently used. Fails while the directory is
+    /// offline.
     pub(super) fn dir_for_read(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
         let log_dir = self.log_dir();
         log_dir.check()?;
@@ -502,33 +524,37 @@ impl Log {
         Ok(log_dir)
     }
 
-    /// The log directory for an append.
+    /// Returns the log directory for an append, and marks the log as recently used. Fails while the directory
+    /// is offline, its disk hangs, or the file of the active segment is known to be removed.
     pub(super) fn dir_for_append(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
         let log_dir = self.dir_for_read()?;
         log_dir.check_responsive()?;
-        // The open file would take the records, but no restart would find them.
+        // The removed file is still open and would accept the records, but a restart would not find them.
         if self.failure.lacks_active_file.load(Ordering::Relaxed) {
             return Err(self.active_file_removed());
         }
         Ok(log_dir)
     }
 
-    /// Fails while the disk hangs. Appends must not wait then: they would hold up their connections, and use up the memory for requests.
+    /// Fails while the log's disk hangs. Appends must not wait for such a disk, because they would hold up
+    /// their connections and use up the memory for requests.
     pub fn check_responsive(&self) -> Result<(), Unusable> {
         self.log_dir().check_responsive()
     }
 
-    /// Whether files of the log are open.
+    /// Whether the log is open, which means that it has its segments in memory and its active file open.
     pub fn is_open(&self) -> bool {
         self.segments.load().is_some()
     }
 
-    /// Producers that last wrote before this time have expired at `now`.
+    /// Returns the time before which a producer's last write must lie for that producer to be expired at
+    /// `now` (`producer.id.expiration.ms`).
     pub(super) fn producers_expire_before(&self, now: Millis) -> Millis {
         now.saturating_sub(self.log_dir().options.producer_id_expiration_ms.load(Ordering::Relaxed))
     }
 
-    /// The log directory of the log. It changes only while the log's writer is held: see [`Log::change_dir`].
+    /// Returns the log directory that has the log's files. It changes only in [`Log::change_dir`], whose
+    /// caller holds the log's writer.
     pub(super) fn log_dir(&self) -> arc_swap::Guard<Arc<LogDir>> {
         self.log_dir.load()
     }
@@ -537,13 +563,15 @@ impl Log {
         Arc::ptr_eq(&self.log_dir.load(), log_dir)
     }
 
-    /// Lets `rename` move the files to the log directory `to`, which is the log's from then on. The caller holds the log's writer.
+    /// Calls `rename`, which moves the log's files to the log directory `to`, and then makes `to` the log's
+    /// directory. The caller holds the log's writer.
     pub(super) fn change_dir(
         &self,
         to: &Arc<LogDir>,
         rename: impl FnOnce() -> Result<(), Unusable>,
     ) -> Result<(), Unusable> {
-        // The locks keep other threads from syncing the old files instead of the new ones, and from opening a file whose name changes.
+        // The first lock keeps other threads from syncing the old files instead of the new files. The second
+        // lock keeps them from opening a file while its name changes.
         let _no_sync = self.syncs.running.lock();
         let _alone = self.swapping.write();
         rename()?;
@@ -552,7 +580,7 @@ impl Log {
         Ok(())
     }
 
-    /// While the guard lives, the files of the segments keep their names.
+    /// Keeps other threads from renaming the files of the segments until the guard is dropped.
     pub(super) fn hold_file_names(&self) -> RwLockReadGuard<'_, ()> {
         self.swapping.read()
     }
@@ -585,7 +613,7 @@ impl ClosedLogState {
         Self { closed: Closed::New, recovery_point: 0, end: LogEnd::of_new_log() }
     }
 
-    /// The state of a log that was closed cleanly.
+    /// Returns the state of a log that was closed cleanly at `end`.
     pub const fn clean(end: LogEnd) -> Self {
         let closed = Closed::Clean { active_base: end.active_base, active_position: end.active_position };
         Self { closed, recovery_point: end.log_end, end }

@@ -1,6 +1,8 @@
-//! The logs that are in use: those that housekeeping must check, and those with open files.
+//! Tracks the logs that are in use: the logs that housekeeping must check, and the logs with open files.
+//! Housekeeping is the periodic task of a log directory that syncs logs and writes checkpoints.
 //!
-//! A broker may have more partitions than file descriptors, so the least recently used logs close their files (rule S13).
+//! A broker may have more partitions than file descriptors, so the least recently used logs close their files
+//! (rule S13).
 
 use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
@@ -13,17 +15,17 @@ use uuid::Uuid;
 use super::Log;
 use crate::log_dir::LogDir;
 
-/// The logs in use, of all directories. No lock is held while a disk is used.
+/// The logs that are in use, in all log directories. Its locks are never held during a call to a disk.
 #[derive(Debug, Default)]
 pub(crate) struct LogRegistry {
-    /// By the id of the directory.
+    /// The logs with open files, by the id of their log directory.
     open: Mutex<BTreeMap<Uuid, OpenLogs>>,
-    /// Logs that housekeeping must check from now on.
+    /// The logs that have become active, and that housekeeping has not taken over yet.
     activated: Mutex<Vec<Weak<Log>>>,
 }
 
 impl LogRegistry {
-    /// Gives a log to the next round of housekeeping in its directory.
+    /// Hands a log to the next round of housekeeping in its log directory.
     pub fn add_activated(&self, log: Weak<Log>) {
         self.activated.lock().push(log);
     }
@@ -34,14 +36,14 @@ impl LogRegistry {
     }
 }
 
-/// A log's entries in the registry.
+/// A log's own record of how it is registered in the [`LogRegistry`].
 #[derive(Debug)]
 pub(super) struct Usage {
     registry: Arc<LogRegistry>,
     log: Weak<Log>,
-    /// Seconds of [`ketcd_base::types::Clock::elapsed`] when the log was last used.
+    /// The time of the log's last use, in seconds of [`ketcd_base::types::Clock::elapsed`].
     last_used_s: AtomicU64,
-    /// Whether housekeeping checks the log each second: see [`Log::activate`].
+    /// Whether housekeeping checks the log each second, which [`Log::activate`] asks for.
     is_active: AtomicBool,
     /// The log's key in [`OpenLogs`].
     open_number: AtomicU64,
@@ -55,7 +57,7 @@ impl Usage {
     }
 }
 
-/// The logs of a directory that have open files, in the order of the next check.
+/// The logs of one log directory that have open files, in the order in which they are considered for closing.
 #[derive(Debug, Default)]
 struct OpenLogs {
     logs: BTreeMap<u64, OpenLog>,
@@ -65,7 +67,7 @@ struct OpenLogs {
 #[derive(Debug)]
 struct OpenLog {
     log: Weak<Log>,
-    /// [`Log::last_used_s`] at the last check.
+    /// The value of [`Log::last_used_s`] when the log was opened or last considered for closing.
     used_s: u64,
 }
 
@@ -76,8 +78,8 @@ impl OpenLogs {
         self.logs.insert(self.next, OpenLog { log: Arc::downgrade(log), used_s: log.last_used_s() });
     }
 
-    /// Removes and returns logs that should be closed so that `most` stay open: those that were not used since the last check.
-    /// Returns fewer if all are in use.
+    /// Removes and returns the logs that should be closed so that only `most` stay open. A log that was used
+    /// since it was last considered stays open, so more than `most` may remain.
     fn take_surplus(&mut self, most: usize) -> Vec<Arc<Log>> {
         let mut surplus = Vec::new();
         let mut checks = self.logs.len();
@@ -85,7 +87,7 @@ impl OpenLogs {
             checks -= 1;
             let Some((_, OpenLog { log, used_s })) = self.logs.pop_first() else { break };
             let Some(log) = log.upgrade() else { continue };
-            // Closing the segments would drop the information about damage.
+            // A log with holes stays open, because closing its segments would forget that damage.
             if log.last_used_s() > used_s || !log.holes().is_empty() {
                 self.insert(&log);
             } else {
@@ -97,8 +99,11 @@ impl OpenLogs {
 }
 
 impl Log {
-    /// Registers the log with housekeeping, which checks it each second until its files are closed and all checkpoints have its offsets.
-    /// Call it after every change of these: housekeeping skips all other logs.
+    /// Registers the log with housekeeping, which then checks it each second until its files are closed and
+    /// all checkpoints have its offsets.
+    ///
+    /// Call this after opening the files and after every change of an offset, because housekeeping skips the
+    /// logs that are not registered.
     pub(crate) fn activate(&self) {
         if !self.usage.is_active.load(Ordering::Acquire) && !self.usage.is_active.swap(true, Ordering::AcqRel)
         {
@@ -121,17 +126,19 @@ impl Log {
         }
     }
 
-    /// Ends the checks of housekeeping, unless `has_work`. Returns whether the caller must go on with them.
+    /// Unregisters the log from housekeeping, unless `has_work` returns true. Returns whether the caller must
+    /// keep checking the log.
     pub(crate) fn stays_active(&self, has_work: impl Fn() -> bool) -> bool {
         if has_work() {
             return true;
         }
         self.usage.is_active.store(false, Ordering::Release);
-        // It may have changed in between. If another thread has activated it, it will be back with the next round.
+        // The log may have changed just before the flag was cleared. If another thread has activated the log
+        // again, the next round of housekeeping gets it from the registry.
         has_work() && !self.usage.is_active.swap(true, Ordering::AcqRel)
     }
 
-    /// Registers the log's open files, and closes those of other logs if there are too many.
+    /// Registers that the log has open files, and closes the files of other logs if too many are open.
     pub(super) fn note_files_opened(self: &Arc<Self>) {
         let log_dir = self.log_dir();
         let mut all = self.usage.registry.open.lock();
@@ -140,7 +147,7 @@ impl Log {
         let surplus = open.take_surplus(log_dir.options.open_logs_max);
         drop(all);
         for log in surplus {
-            // This runs in the log's queue; the next use opens the files again.
+            // The close is queued as a job of that log, whose next use opens the files again.
             drop(log.close_files());
         }
     }
@@ -152,8 +159,10 @@ impl Log {
     }
 }
 
-/// The limit of logs with open files, over all directories: each needs one file and two maps. Half of the file descriptors are for
-/// connections, and sealed segments need maps too.
+/// Returns how many logs may have open files, in all log directories together.
+///
+/// Each open log needs one file descriptor and two memory maps. Half of the file descriptors are left for
+/// connections, and the `sealed_segments` need maps too.
 pub(crate) fn open_logs_max(limits: Limits, sealed_segments: usize) -> usize {
     let maps = limits.maps.saturating_mul(7) / 10;
     let maps_left = maps.saturating_sub(2 * sealed_segments as u64).max(maps / 2);

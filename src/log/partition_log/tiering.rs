@@ -1,4 +1,5 @@
-//! What tiered storage needs of a log: the sizes and ages of its segments, a roll on request, and the state of its producers.
+//! The operations that tiered storage needs from a log: reading the sizes and ages of segments, rolling on
+//! request, and saving and restoring the state of the producers.
 
 use std::sync::Arc;
 
@@ -14,21 +15,22 @@ use crate::format::offset;
 use crate::producers::snapshot;
 use crate::segment::Segment;
 
-/// A segment, or its records from some offset on.
+/// Describes a segment, or the part of a segment from some offset on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentSummary {
     pub end: Offset,
     pub size_bytes: u64,
-    /// The time from which it ages.
+    /// The time from which retention counts the segment's age.
     pub last_written_ms: Millis,
     pub is_sealed: bool,
 }
 
-/// Segments, and the time of their first batch.
+/// The summaries of some segments, and the timestamp of the first batch that they describe.
 type Summary = (Vec<SegmentSummary>, Option<Millis>);
 
 impl Log {
-    /// Describes the records from the offset `from` on. Segments without any are left out.
+    /// Summarizes the log's segments from the offset `from` on. Segments without records in that range are
+    /// left out.
     pub fn summarize(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Summary, ReadError>> {
         self.when_open(Work::LookUp, move |log| {
             let segments = log.segments().ok_or_else(|| log.why_closed())?;
@@ -44,7 +46,7 @@ impl Log {
                     let (position, timestamp) = match log.batch_with(segment, from) {
                         Ok(Some(first)) => first,
                         Ok(None) => continue,
-                        // Its upload will fail, but retention must go on.
+                        // The upload of a damaged segment will fail, but retention must go on.
                         Err(ReadError::Damaged { .. }) => (0, -1),
                         Err(error) => return Err(error),
                     };
@@ -59,7 +61,7 @@ impl Log {
         })
     }
 
-    /// The position and the timestamp of the first batch of `segment` that ends after `from`.
+    /// Returns the position and the largest timestamp of the first batch in `segment` that ends after `from`.
     fn batch_with(&self, segment: &Arc<Segment>, from: Offset) -> Result<Option<(u32, Millis)>, ReadError> {
         self.retry(|| {
             let size_bytes = segment.size_bytes();
@@ -70,7 +72,8 @@ impl Log {
         })
     }
 
-    /// The header of the batch with the offset before `end`; `None` if the log lacks that, or it is damaged.
+    /// Returns the header of the batch that contains the offset just before `end`. Returns `None` if the log
+    /// lacks that batch or the batch is damaged.
     pub async fn batch_before(self: &Arc<Self>, end: Offset) -> Result<Option<BatchHeader>, Unusable> {
         let Some(last) = Offset::new(end.get() - 1) else { return Ok(None) };
         let options =
@@ -81,7 +84,8 @@ impl Log {
         }
     }
 
-    /// Where the offsets begin that [`Log::accept_damage`] has skipped at the end of the log; its end if there are none.
+    /// Returns the log end offset, less any offsets at the end that only empty batches cover.
+    /// [`Log::accept_damage`] writes such batches to skip lost offsets.
     pub async fn end_of_records(self: &Arc<Self>) -> Result<Offset, Unusable> {
         let mut end = self.log_end_offset();
         while let Some(empty) =
@@ -97,7 +101,8 @@ impl Log {
         self.submit_as(Work::Rewrite, |log, state| log.writer(state)?.roll(log, &log.config()))
     }
 
-    /// The file with the state of the producers at the end of a segment, unless it is missing or damaged.
+    /// Returns the contents of the producer snapshot at `end`, which is the end of a segment. Returns `None`
+    /// if the file is missing, unreadable or damaged.
     pub fn producer_snapshot_at(
         self: &Arc<Self>,
         end: Offset,
@@ -108,9 +113,12 @@ impl Log {
         })
     }
 
-    /// Gives a log that has just restarted at `at` the producers of such a file.
+    /// Gives a log that has just restarted at `at` the producers in `file`, which is a snapshot from
+    /// [`Log::producer_snapshot_at`]. Does nothing if the snapshot is missing or damaged, or if the log is no
+    /// longer empty at that offset.
     ///
-    /// Their transactions do not stay open: the marker may be lost, and the bucket knows the outcome for its own records.
+    /// The producers' transactions do not stay open. Their markers may be lost, and the bucket knows the
+    /// outcome for the records that it has.
     pub fn restore_producers(
         self: &Arc<Self>,
         at: Offset,

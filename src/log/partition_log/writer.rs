@@ -1,4 +1,8 @@
-//! The open end of a log: the active segment, its file, the producers. The log's writer queue gives it to one thread at a time.
+//! Defines [`Writer`], the state that appends change: the active segment, its file and the producers. The
+//! log's [writer queue](super::writer_queue) gives the writer to one thread at a time.
+//!
+//! The writer also adds to the log's [segment list](super::segment_list). A *note* in that list is a fact
+//! about the whole log. A *point* is a position at which recovery can begin.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -29,33 +33,37 @@ use crate::segment::raw_batches::STORED_LAST;
 use crate::segment::scan::Scan;
 use crate::segment::{Segment, step};
 
-/// Batches up to this size are copied next to their patched header and written in one piece: cheaper than a vectored write.
+/// A batch up to this size is copied next to its patched header and written in one piece, which is cheaper
+/// than a vectored write.
 const COPY_BYTES_MAX: usize = 2048;
-/// A write into the page cache that takes longer was delayed by Linux, because too many written pages wait for the disk.
+/// A write into the page cache that takes longer than this counts as delayed by Linux, which happens when too
+/// many dirty pages wait for the disk.
 pub(super) const QUICK_WRITE_MAX: Duration = Duration::from_millis(2);
 
-/// The state that appends change. At most one thread uses it.
+/// The state of an open log that appends change. Only one thread uses it at a time.
 #[derive(Debug)]
 pub(crate) struct Writer {
     pub segment: Arc<Segment>,
     pub file: Arc<DataFile>,
     pub end: SegmentEnd,
     pub producers: Producers,
-    /// When the active segment was created or opened.
+    /// The time at which the active segment was created or opened.
     pub created_ms: Millis,
-    /// Subtracted from `segment.ms`, so that many partitions do not roll at the same time.
+    /// A random time that is subtracted from `segment.ms`, so that many partitions do not roll at once.
     pub jitter_ms: Millis,
-    /// The position from which on a point is due.
+    /// The position in the active segment at which the next point for recovery is due.
     pub next_point: u32,
-    /// The epoch and the segment with gaps that the list explains.
+    /// The leader epoch, and the segment with gaps in its offsets, that were last noted in `ketcd-segments`.
     pub noted: Notes,
-    /// The job that writes index entries and points.
+    /// Allows only one background job at a time to write index entries and points.
     pub background_job: SingleJob,
-    /// The state that the files have had since the last clean close, if they need no other change.
+    /// What the log contained when its files were as a clean close leaves them. While the log still has these
+    /// contents, closing it need not write them again. `None` if the files need that work anyway.
     pub when_closed: Option<Contents>,
 }
 
-/// What shows whether a log has changed: appends and rolls move its end, and without those, producers can only expire.
+/// The values that show whether a log has changed. Appends and rolls move the log's end. The only other
+/// change is that producers expire, which lowers their number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Contents {
     active_base: i64,
@@ -63,18 +71,20 @@ pub(crate) struct Contents {
     producers: usize,
 }
 
-/// The result of an append.
+/// Says where an append has put its batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct AppendInfo {
-    /// Offset of the batch's first record; with `duplicate`, where it was stored the first time.
+    /// The offset of the batch's first record. For a duplicate, it is the offset at which the batch was
+    /// stored the first time.
     pub first_offset: Offset,
-    /// Offset of its last record.
+    /// The offset of the batch's last record.
     pub last_offset: Offset,
-    /// The timestamp that the broker set, with `message.timestamp.type=LogAppendTime`.
+    /// The timestamp that the broker gave the records, if the topic has
+    /// `message.timestamp.type=LogAppendTime`.
     pub log_append_time_ms: Option<Millis>,
     /// The log's start offset at the time of the append.
     pub log_start_offset: Offset,
-    /// Bytes that were written; 0 for a duplicate.
+    /// The number of bytes that were written, which is 0 for a duplicate.
     pub size_bytes: usize,
     /// Whether the batch was in the log already and nothing was written.
     pub duplicate: bool,
@@ -83,12 +93,13 @@ pub struct AppendInfo {
 /// The outcome of an append attempt that does not wait for a disk.
 pub(crate) enum AppendAttempt {
     Done(Result<AppendInfo, AppendError>),
-    /// The segment must be extended or rolled, or the epoch noted, first: [`Writer::make_room`].
+    /// Nothing was written, because the segment must first be extended or rolled, or a new leader epoch must
+    /// be noted. [`Writer::make_room`] does that.
     NoRoom,
 }
 
 impl Writer {
-    /// Appends a checked batch if the active segment has space. Does not wait for a disk.
+    /// Appends a validated batch if the active segment has room for it. Does not wait for a disk.
     pub fn append(
         &mut self,
         log: &Arc<Log>,
@@ -127,7 +138,8 @@ impl Writer {
         }))
     }
 
-    /// Whether the batch, with its final base offset, fits into the active segment and its file, and needs no note first.
+    /// Whether a batch can be written without [`Writer::make_room`]: it fits into the active segment and its
+    /// file, and its leader epoch is noted already. `header` must have the final base offset.
     pub fn has_room(&self, header: &BatchHeader, size: usize, now: Millis, config: &TopicConfig) -> bool {
         let needed = self.end.position as usize + size;
         needed <= self.segment.file_bytes() as usize
@@ -139,7 +151,10 @@ impl Writer {
         self.noted.epoch == Some(header.partition_leader_epoch)
     }
 
-    /// Notes a new epoch, or the first gap of a segment, before the batch. After a kill, nothing else confirms these for the last one (rule S8).
+    /// Notes a new leader epoch, or the first gap in a segment's offsets, before the batch is written.
+    ///
+    /// No checksum covers a batch's epoch and offset. If the broker is killed, the last batch has no
+    /// successor to confirm them, so recovery relies on this note (rule S8).
     fn explain(&mut self, log: &Log, header: &BatchHeader) {
         let mut notes = Notes { epoch: Some(header.partition_leader_epoch), ..self.noted };
         if header.base_offset > self.end.offset {
@@ -150,13 +165,13 @@ impl Writer {
         }
     }
 
-    /// Whether a write would probably wait for the disk: the file is being extended, which locks it, or Linux delays writes, or
-    /// other calls have waited for some time.
+    /// Whether a write would probably wait for the disk. That is the case while an extension locks the file,
+    /// while Linux delays writes, and while other calls to this disk have been waiting for some time.
     pub fn may_wait(&self, log: &Log) -> bool {
         self.segment.is_extending() || log.are_writes_delayed() || log.log_dir().responsiveness.is_slow()
     }
 
-    /// Writes a batch whose header has its final offsets, and publishes it.
+    /// Writes a batch whose header has its final offsets, and makes it visible to readers.
     pub fn write(
         &mut self,
         log: &Arc<Log>,
@@ -179,7 +194,9 @@ impl Writer {
         if let Err(error) = written {
             let error = log.log_dir().write_error("append", error);
             if !matches!(error, Unusable::Offline { .. }) {
-                // Recovery must not find a part of the batch behind later ones. What was written has its space, so the zeros need none (rule S1).
+                // The partly written batch is zeroed, so that recovery cannot find its remains behind later
+                // batches. The written bytes already have their disk space, so the zeros need no more
+                // (rule S1).
                 let _ = gate::overwrite(&Permit::UNUSED, &self.file, position..position + size as u64);
             }
             log.note_not_written(Attempt::Append(*header, size), &error);
@@ -236,7 +253,7 @@ impl Writer {
         }
     }
 
-    /// `LogSegment.shouldRoll`.
+    /// Whether this batch must begin a new segment, by the rules of Kafka's `LogSegment.shouldRoll`.
     fn should_roll(&self, header: &BatchHeader, size: usize, now: Millis, config: &TopicConfig) -> bool {
         if self.end.position == 0 {
             return false;
@@ -262,7 +279,8 @@ impl Writer {
         age_ms > config.roll_ms().saturating_sub(self.jitter_ms)
     }
 
-    /// Whether the next append may roll a segment with aborted transactions. A roll syncs only their index.
+    /// Whether the next append may roll a segment that has aborted transactions. Such a roll is slow, because
+    /// it syncs the `.txnindex`, which is the only file that a roll syncs.
     pub fn may_roll_and_sync(&self, log: &Log) -> bool {
         if self.segment.with_aborted(<[_]>::is_empty) != Some(false) {
             return false;
@@ -275,7 +293,8 @@ impl Writer {
         is_nearly_full || self.is_old(now, now, &config)
     }
 
-    /// Rolls or extends the active segment, if the batch does not fit, and notes what the batch needs. Waits for the disk then.
+    /// Prepares the log for a batch. Rolls or extends the active segment if the batch does not fit, and notes
+    /// a new leader epoch or a gap in the offsets. Waits for the disk if any of that is needed.
     pub fn make_room(
         &mut self,
         log: &Arc<Log>,
@@ -322,8 +341,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Seals the active segment and begins a new one at the log's end. An empty segment is not rolled. May use the reserve of a full
-    /// disk: retention rolls segments to free space.
+    /// Seals the active segment and begins a new segment at the log's end. Does nothing if the active segment
+    /// is empty. A roll may use the reserve of a full disk, because retention rolls segments to free space.
     pub fn roll(&mut self, log: &Arc<Log>, config: &TopicConfig) -> Result<(), Unusable> {
         if self.end.position == 0 {
             return Ok(());
@@ -335,12 +354,13 @@ impl Writer {
         let file = Arc::new(log.log_dir().volume.create_file(&path).map_err(error)?);
         let next = Arc::new(Segment::active(Arc::clone(&file), Scan::of_empty(base), 0));
         if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
-            // If this fails, recovery finds an empty segment, which does no harm.
+            // If the removal fails, recovery finds an empty segment, which does no harm.
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(full));
         }
 
-        // ORDER: the new file exists before the old one gets its final size, so that an unfinished roll is an empty last segment.
+        // ORDER: the new file exists before the old file gets its final size, so that an interrupted roll
+        // leaves an empty last segment.
         if let Err(failed) = self.finish_segment(log) {
             self.segment.unseal();
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
@@ -360,7 +380,8 @@ impl Writer {
         Ok(())
     }
 
-    /// Gives the active segment's file its final size and writes a point at its end.
+    /// Gives the active segment's file its final size, and writes a point at its end, so that recovery need
+    /// not read the segment.
     pub fn finish_segment(&mut self, log: &Log) -> std::io::Result<()> {
         if let Some(entry) = self.end.next_time_entry() {
             self.segment.indexes.times.write().push(entry);
@@ -369,12 +390,13 @@ impl Writer {
         self.write_point(log)
     }
 
-    /// Notes that the files are as a clean close would leave them.
+    /// Remembers that the log's files are now as a clean close would leave them.
     pub fn note_unchanged(&mut self) {
         self.when_closed = Some(self.contents());
     }
 
-    /// Whether they still are.
+    /// Whether the log's files are still as a clean close would leave them, because nothing has changed since
+    /// [`Writer::note_unchanged`].
     pub fn is_unchanged(&self) -> bool {
         self.when_closed == Some(self.contents()) && self.segment.file_bytes() == self.end.position
     }
@@ -387,13 +409,13 @@ impl Writer {
         }
     }
 
-    /// The state to keep if the log's files are closed now, after [`Log::finish_files`].
+    /// Returns the state that the log keeps if its files are closed now, after [`Log::finish_files`].
     pub fn closed(&self) -> Closed {
         Closed::Clean { active_base: self.segment.base_offset(), active_position: self.end.position }
     }
 }
 
-/// A random part of `segment.jitter.ms`, at most `segment.ms`.
+/// Returns a random time that is shorter than `segment.jitter.ms` and `segment.ms`, or 0 without jitter.
 pub(crate) fn jitter_ms(config: &TopicConfig) -> Millis {
     let most = config.segment_jitter_ms.min(config.roll_ms());
     match u64::try_from(most) {

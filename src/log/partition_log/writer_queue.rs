@@ -1,8 +1,21 @@
-//! The queue that passes a log's writer between threads, in order.
+//! Passes the [`Writer`] of a log from thread to thread, so that all changes of the log happen in the order
+//! of the calls.
 //!
-//! It holds the [`Writer`] of an open log. Operations that may wait for a disk are queued: a storage thread takes the writer out until the
-//! queue is empty. All changes of the log therefore happen in the order of the calls. A write into the page cache takes the
-//! writer out too ([`WriterGuard`]): on a frozen file system it never returns, and must not keep a lock that other threads wait for.
+//! An operation that may wait for a disk is queued as a *job*. A storage thread takes the writer out of the
+//! queue, runs jobs until none is left, and puts the writer back.
+//!
+//! A thread that serves connections writes into the page cache itself, but it takes the writer out too
+//! ([`WriterGuard`]). On a frozen file system such a write never returns, so it must not hold a lock that
+//! other threads wait for without a time limit.
+//!
+//! For example, three batches arrive for an open log whose file has room for only the first:
+//!
+//! 1. The thread that has received batch 1 takes the writer, writes the batch and puts the writer back. The
+//!    result is ready immediately.
+//! 2. The thread of batch 2 takes the writer and finds no room. It puts the rest of its append at the front
+//!    of the queue, and hands the writer to a storage thread.
+//! 3. The thread of batch 3 finds the state [`WriterState::Busy`], and queues its append behind batch 2.
+//! 4. The storage thread extends the file, appends batches 2 and 3, and puts the writer back.
 
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
@@ -29,7 +42,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(20);
 /// Work on a log that may wait for a disk.
 type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
 
-/// A job, and the kind of threads that it asks for.
+/// A job, and the kind of storage thread that should run it.
 struct QueuedJob {
     kind: Work,
     job: Job,
@@ -44,13 +57,15 @@ fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
     (job, result)
 }
 
-/// The writer of a log, and who waits for it.
+/// The writer of a log, and the jobs and threads that wait for it.
 #[derive(Debug)]
 pub(super) struct Writes {
     pub queue: Mutex<WriterQueue>,
-    /// Held by a [`WriterGuard`]. Lock order: this one, then `queue`.
+    /// A [`WriterGuard`] holds this lock. Other threads wait for it no longer than [`QUICK_WRITE_MAX`]. Lock
+    /// order: `quick`, then `queue`.
     quick: Mutex<()>,
-    /// When writes no longer count as delayed, on [`ketcd_base::types::Clock::elapsed_ms`].
+    /// The time until which the log's writes count as delayed by Linux, on the scale of
+    /// [`ketcd_base::types::Clock::elapsed_ms`].
     pub delayed_until_ms: AtomicI64,
 }
 
@@ -64,7 +79,8 @@ impl Writes {
 /// The state of a log's writer, and the queued jobs.
 pub(crate) struct WriterQueue {
     pub state: WriterState,
-    /// It has no more jobs than there are requests in flight for this partition, which the server's memory budget limits.
+    /// The jobs that have not begun. There are no more of them than requests in flight for this partition,
+    /// which the server's memory budget limits.
     waiting: VecDeque<QueuedJob>,
 }
 
@@ -74,15 +90,16 @@ impl std::fmt::Debug for WriterQueue {
     }
 }
 
-/// Where the writer is. Large variants are boxed, because most logs of a broker with many topics are closed.
+/// Says where the writer of a log is, or why the log has no writer. Large variants are boxed, because most
+/// logs of a broker with many topics are closed.
 pub(crate) enum WriterState {
     Open(Box<Writer>),
     Closed(Closed),
     /// A thread has the writer, and will run the queued jobs.
     Busy,
-    /// The log's files are damaged, and stay as they are: see [`Log::accept_damage`].
+    /// The log's files are damaged. They stay unchanged until [`Log::accept_damage`] is called.
     Damaged(Box<Unusable>),
-    /// The log moves to another log directory: its next use completes the move.
+    /// The log is moving to another log directory, and its next use completes the move.
     Moved(Box<dyn PendingSwitch>),
     /// The log has no writer any more and cannot be opened again.
     Gone(Box<Unusable>),
@@ -90,11 +107,13 @@ pub(crate) enum WriterState {
 
 /// The last steps of a move to another log directory, which the next use of the log carries out.
 pub(crate) trait PendingSwitch: std::fmt::Debug + Send {
-    /// Returns how to open the log: in its old directory if the new one has failed. After an error the call may be repeated; otherwise the
-    /// next start finishes the steps.
+    /// Completes the move, and returns the state from which to open the log. The log stays in its old
+    /// directory if the new directory has failed.
+    ///
+    /// After an error, the call may be repeated. If it is not, the broker's next start completes the steps.
     fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable>;
 
-    /// Removes the copy: the log is being deleted.
+    /// Removes the copy in the new directory, because the log is being deleted.
     fn discard(&self);
 }
 
@@ -105,22 +124,25 @@ pub(crate) enum Closed {
     New,
     /// The log was closed cleanly and has an active segment.
     Clean {
-        /// Base offset of the active segment.
+        /// The base offset of the active segment.
         active_base: i64,
-        /// Size of the active segment's data in bytes.
+        /// The size of the active segment's batches, in bytes.
         active_position: u32,
     },
-    /// The last run did not stop cleanly: the log must be recovered.
+    /// The broker's last run did not stop cleanly, so the log must be recovered.
     Unclean,
-    /// As `Unclean`, but in this run: readers may still use the files.
+    /// A change of the log's files has failed in this run of the broker, so the log must be recovered.
+    /// Readers may still be using the files.
     Unfinished,
 }
 
-/// The writer, on a thread that serves connections. Jobs that are queued meanwhile run after it is dropped.
+/// Holds the writer of a log on a thread that serves connections. Jobs that are queued meanwhile run after
+/// the guard is dropped.
 pub(crate) struct WriterGuard<'a> {
     log: &'a Arc<Log>,
     state: WriterState,
-    /// Other threads that serve connections wait briefly for the writer: that is cheaper than a storage thread.
+    /// Other threads that serve connections wait briefly for this lock, because that is cheaper than handing
+    /// their appends to a storage thread.
     _others_wait: MutexGuard<'a, ()>,
 }
 
@@ -130,7 +152,8 @@ impl WriterGuard<'_> {
         Some(work(writer))
     }
 
-    /// Leaves the rest of the operation to a storage thread, before all jobs that were queued since it began.
+    /// Releases the writer and leaves `work`, the rest of the operation, to a storage thread. `work` runs
+    /// before all jobs that were queued while this guard was held.
     pub fn continue_with<T: Send + 'static, E: From<Unusable> + Send + 'static>(
         self,
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
@@ -157,17 +180,20 @@ impl Drop for WriterGuard<'_> {
 }
 
 impl Log {
-    /// Runs `work`, which must not write, on the writer if the log is open and no storage thread has the writer.
+    /// Runs `work` on the writer, on this thread. `work` must not write to a file, because the queue is
+    /// locked meanwhile. Returns `None` if the log is not open or another thread keeps the writer.
     pub(crate) fn with_open_writer<T>(&self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
         let _others_wait = self.writes.quick.try_lock_for(QUICK_WRITE_MAX)?;
         let WriterState::Open(writer) = &mut self.writes.queue.lock().state else { return None };
         Some(work(writer))
     }
 
-    /// Takes the writer for this thread, if the log is open, no storage thread has the writer, and a write would probably not wait for the
-    /// disk. Such a wait would stall all connections of this thread.
+    /// Takes the writer for this thread. Returns `None` if the log is not open, if another thread keeps the
+    /// writer, or if a write would probably wait for the disk. Such a wait would stall all connections of
+    /// this thread.
     pub(super) fn try_take_writer(self: &Arc<Self>) -> Option<WriterGuard<'_>> {
-        // If this write blocked the control thread, the broker would keep its session and its leaderships, and serve nothing (rule B5).
+        // If a write blocked the control thread, the broker would keep its etcd session and its leaderships,
+        // but serve nothing (rule B5).
         if sys::is_control_thread() {
             return None;
         }
@@ -183,12 +209,13 @@ impl Log {
         Some(WriterGuard { log: self, state, _others_wait: others_wait })
     }
 
-    /// Whether a thread has the writer: changes of the log are in progress.
+    /// Whether a thread has taken the writer, which means that changes of the log are in progress.
     pub(crate) fn is_busy(&self) -> bool {
         matches!(self.writes.queue.lock().state, WriterState::Busy)
     }
 
-    /// Size of the active segment; `None` if only recovery can find it. Reads no file.
+    /// Returns the size of the active segment without reading a file, or `None` if only recovery can find
+    /// that size.
     pub(crate) fn active_bytes(&self) -> Option<u32> {
         if let WriterState::Closed(Closed::Clean { active_position, .. }) = &self.writes.queue.lock().state {
             return Some(*active_position);
@@ -196,7 +223,8 @@ impl Log {
         self.segments()?.last().map(|active| active.size_bytes())
     }
 
-    /// Base offset of the active segment; `None` if there is none, or if only recovery can find it. Reads no file.
+    /// Returns the base offset of the active segment without reading a file. Returns `None` if the log has no
+    /// segment, or if only recovery can find the offset.
     pub(crate) fn active_base(&self) -> Option<i64> {
         match &self.writes.queue.lock().state {
             WriterState::Open(writer) => Some(writer.segment.base_offset()),
@@ -206,7 +234,8 @@ impl Log {
         }
     }
 
-    /// Queues `work` after all earlier jobs, on a storage thread. It is done also if the result is dropped.
+    /// Queues `work` to run on a storage thread after all earlier jobs of the log. The work is done even if
+    /// the caller drops the result.
     pub(crate) fn submit<T: Send + 'static, E: From<Unusable> + Send + 'static>(
         self: &Arc<Self>,
         work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
@@ -214,7 +243,8 @@ impl Log {
         self.submit_as(Work::Append, work)
     }
 
-    /// As [`Log::submit`], on a thread for this `kind` of work.
+    /// Queues `work` to run after all earlier jobs of the log, on a storage thread for this `kind` of work.
+    /// The work is done even if the caller drops the result.
     pub(super) fn submit_as<T: Send + 'static, E: From<Unusable> + Send + 'static>(
         self: &Arc<Self>,
         kind: Work,
@@ -225,8 +255,11 @@ impl Log {
         result
     }
 
-    /// As [`Log::submit_as`], but blocks the calling thread until the result arrives or `stop` is set, since a stopping broker
-    /// may close its logs without a result. Returns `None` then; the work may still be done.
+    /// Queues `work` for a storage thread of this `kind`, and blocks the calling thread until the result
+    /// arrives.
+    ///
+    /// Returns `None` if `stop` is set first, because a stopping broker may close its logs without giving a
+    /// result. The work may still be done in that case.
     pub(crate) fn run_and_wait<T: Send + 'static>(
         self: &Arc<Self>,
         kind: Work,
@@ -246,12 +279,14 @@ impl Log {
         }
     }
 
-    /// Opens the log's files if they are closed, as [`Log::run_and_wait`].
+    /// Opens the log's files if they are closed, and blocks the calling thread meanwhile. Returns `None` if
+    /// `stop` is set before the result arrives.
     pub(crate) fn open_and_wait(self: &Arc<Self>, stop: &Stop) -> Option<Result<(), Unusable>> {
         self.run_and_wait(Work::Append, |log, state| log.writer(state).map(drop), stop)
     }
 
-    /// Queues a job without a result, as [`Log::submit_as`].
+    /// Queues a `job` that has no result, to run after all earlier jobs of the log on a storage thread for
+    /// this `kind` of work.
     pub(crate) fn enqueue(
         self: &Arc<Self>,
         kind: Work,
@@ -275,23 +310,26 @@ impl Log {
         self.log_dir().storage.run(pool, move || log.drain(pool, state));
     }
 
-    /// The pool of threads for the next job, which is of this `kind`. A change of a log that is not recovered runs the recovery first.
+    /// Chooses the pool of storage threads for a job of this `kind`. A job that changes a log which is not
+    /// recovered goes to the pool for recoveries, because it recovers the log first.
     fn pool_for(&self, kind: Work, state: &WriterState) -> Work {
         match (kind, state) {
             (Work::Append | Work::Rewrite, _) if !self.is_recovered() => Work::Recover,
-            // The logs of one topic reach `segment.ms` together.
+            // The logs of a topic all reach `segment.ms` at about the same time. Their syncs would occupy the
+            // threads that other appends need.
             (Work::Append, WriterState::Open(writer)) if writer.may_roll_and_sync(self) => Work::Rewrite,
             _ => kind,
         }
     }
 
-    /// The number of queued jobs.
+    /// Returns the number of queued jobs.
     #[cfg(any(test, feature = "testing"))]
     pub fn jobs(&self) -> usize {
         self.writes.queue.lock().waiting.len()
     }
 
-    /// Makes an unused log queue all jobs until [`Log::release`], which takes the returned value.
+    /// Makes a log that was not used yet queue all its jobs, without running them. Pass the returned state to
+    /// [`Log::release`] to let them run.
     pub(crate) fn hold(&self) -> Closed {
         match std::mem::replace(&mut self.writes.queue.lock().state, WriterState::Busy) {
             WriterState::Closed(closed) => closed,
@@ -300,13 +338,14 @@ impl Log {
         }
     }
 
-    /// Ends [`Log::hold`].
+    /// Runs the jobs that were queued since [`Log::hold`], which has returned `closed`.
     pub(crate) fn release(self: Arc<Self>, closed: Closed) {
         let storage = self.log_dir().storage.clone();
         storage.run(Work::Append, move || self.drain(Work::Append, WriterState::Closed(closed)));
     }
 
-    /// Runs the queued jobs on this thread, which belongs to `pool`, then puts the state back.
+    /// Runs the queued jobs on this thread, which belongs to `pool`, and then puts `state` back into the
+    /// queue. A slow job that needs another pool continues there, with the jobs behind it.
     fn drain(self: Arc<Self>, pool: Work, mut state: WriterState) {
         loop {
             let mut queue = self.writes.queue.lock();
@@ -317,7 +356,7 @@ impl Log {
 
             let next_pool = self.pool_for(kind, &state);
             if next_pool != Work::Append && next_pool != pool {
-                // Other logs need this thread: slow kinds of work have their own.
+                // Slow kinds of work have their own pools, because other logs need this thread.
                 queue.waiting.push_front(QueuedJob { kind, job });
                 drop(queue);
                 let storage = self.log_dir().storage.clone();
@@ -395,7 +434,8 @@ impl Log {
         self.note_files_opened();
     }
 
-    /// Runs `work` on a storage thread for this `kind` of work once the log's files are open. Does not take the writer.
+    /// Runs `work` on a storage thread for this `kind` of work, after opening the log's files if they are
+    /// closed. `work` runs without the writer, so it does not delay appends.
     pub(crate) fn when_open<T: Send + 'static>(
         self: &Arc<Self>,
         kind: Work,
@@ -409,7 +449,7 @@ impl Log {
             self.log_dir().storage.run(kind, run);
         } else {
             self.enqueue(Work::Append, move |log, state| {
-                // Without a writer there are no segments, and `work` returns the reason.
+                // If the log cannot be opened, `work` finds no segments and returns the reason itself.
                 if let Err(error) = log.writer(state) {
                     debug!(partition = %log.partition(), %error, "a log cannot be opened");
                 }
@@ -419,7 +459,7 @@ impl Log {
         result
     }
 
-    /// Why the log has no segments.
+    /// Returns the error that explains why the log has no segments.
     pub(crate) fn why_closed(&self) -> Unusable {
         if let Err(error) = self.log_dir().check() {
             return error;

@@ -1,17 +1,22 @@
-//! Decides which points of a log keep their producer snapshots, and when the log is synced for them.
+//! Decides which points of a log keep their producer snapshots, and when the log is synced for them. A
+//! *point* is an offset with a producer snapshot and a row in the [segment list](super), so that the log's
+//! state can be rebuilt from there.
 //!
-//! | event | begins at |
-//! |---|---|
-//! | recovery after a kill | the newest point |
-//! | truncation | a point from the newest one below the high watermark on |
-//! | recovery after a power failure | a point below the stored recovery point, whose files Linux has written |
+//! Three events need a point to begin at:
+//!
+//! - Recovery after a kill begins at the newest point.
+//! - A truncation begins at the newest point below the high watermark, or at a later point.
+//! - Recovery after a power failure begins at a point below the stored recovery point, whose files Linux has
+//!   written to the disk.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-/// A log is synced when a point is this old. Linux has written most pages before it by then, and the files of the point.
+/// A log is synced when a point is this old. By then Linux has written the point's files and most of the
+/// records before the point, so the sync is cheap.
 const SYNC_AFTER: Duration = Duration::from_secs(60);
-/// The most points that are kept for truncations. The high watermark may stand still while a log grows.
+/// The largest number of points that are kept for truncations. A limit is needed because the high watermark
+/// may stand still while a log grows.
 const UNCOMMITTED_MAX: usize = 128;
 
 /// The offsets of the points that have a snapshot.
@@ -20,7 +25,8 @@ pub(super) struct KeptPoints {
     offsets: BTreeSet<i64>,
     /// The point for which the log is synced next.
     waiting: Option<Waiting>,
-    /// The last two points for which it was synced: the checkpoint may not have the second recovery point yet.
+    /// The last two points for which the log was synced. Both stay, because the checkpoint file may not have
+    /// the recovery point of the newer sync yet.
     synced: [Option<i64>; 2],
 }
 
@@ -31,7 +37,7 @@ struct Waiting {
 }
 
 impl KeptPoints {
-    /// The points of a log that was opened or truncated.
+    /// Creates the points of a log that was just opened or truncated, and has snapshots at `offsets`.
     pub fn new(offsets: BTreeSet<i64>, recovery_point: i64, now: Duration) -> Self {
         let synced = offsets.range(..=recovery_point).next_back().copied();
         let unsynced = offsets.last().filter(|newest| **newest > recovery_point);
@@ -52,7 +58,8 @@ impl KeptPoints {
         self.waiting.get_or_insert(Waiting { offset, since: now });
     }
 
-    /// Removes and returns the points that are no longer needed in a log whose first segment begins at `first`.
+    /// Removes and returns the points that are no longer needed in a log whose first segment begins at
+    /// `first`.
     pub fn take_outdated(&mut self, first: i64, high_watermark: i64) -> Vec<i64> {
         let committed = self.offsets.range(..=high_watermark).next_back().copied().unwrap_or_default();
         let mut needed: BTreeSet<i64> =
@@ -66,7 +73,8 @@ impl KeptPoints {
         outdated.into_iter().collect()
     }
 
-    /// The offset up to which the log must be synced now, if any.
+    /// Returns the offset up to which the log must be synced now, or `None` if no point has waited long
+    /// enough.
     pub fn take_due_sync(&mut self, now: Duration) -> Option<i64> {
         let due = self.waiting.take_if(|waiting| now >= waiting.since + SYNC_AFTER)?;
         let [_, last] = self.synced;

@@ -1,4 +1,5 @@
-//! Appends batches: on the calling thread if possible, otherwise on a storage thread, in order.
+//! Appends the batches of a partition leader, in the order of the calls. An append runs on the calling thread
+//! if it need not wait for the disk, and otherwise on a storage thread.
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -19,28 +20,38 @@ use crate::partition_log::writer::{AppendAttempt, AppendInfo, Writer};
 use crate::partition_log::writer_queue::{WriterGuard, WriterState};
 use crate::segment::step;
 
-/// After a delayed write, the log's writes run on a storage thread for this time.
+/// After Linux has delayed a write, the log's writes run on a storage thread for this long.
 const AFTER_DELAY_MS: Millis = 1000;
-/// Smaller segments are extended too often to check each time whether Linux delays writes.
+/// Only the extension of a segment beyond this size checks whether Linux delays writes. Smaller segments are
+/// extended too often for that check.
 const LARGE_BYTES: u32 = 16 << 20;
 
-/// The result of an append: the offsets, or the error.
+/// The offsets that an appended batch got, or the reason why the append failed.
 pub type AppendResult = Result<AppendInfo, AppendError>;
 
 impl Log {
-    /// Appends one record batch as leader of `leader_epoch` and assigns its offsets.
+    /// Appends one record batch as the leader of `leader_epoch`, and assigns its offsets.
     ///
-    /// `batch` is exactly one v2 batch as received: 61-byte header and records, compressed or not. The base offset and the leader epoch
-    /// are rewritten (both outside the CRC). With `message.timestamp.type=LogAppendTime`, or if the header's largest timestamp is wrong,
-    /// the timestamp, the attributes and the CRC are rewritten too. If `compression.type` differs from the batch's codec, the records are
-    /// compressed again.
+    /// `batch` must be exactly one v2 batch as it was received: a header of 61 bytes and the records,
+    /// compressed or not. The base offset and the leader epoch are rewritten, and the CRC covers neither.
+    /// With `message.timestamp.type=LogAppendTime`, or if the header's largest timestamp is wrong, the
+    /// timestamp, the attributes and the CRC are rewritten too. If `compression.type` differs from the
+    /// batch's codec, the records are compressed again.
     ///
-    /// Appends take effect in the order of the calls, even if they complete in another order. The result is ready immediately unless the
-    /// file must be opened, extended or rolled first, the batch must be recompressed or is compressed and large, it is a coordinator's, or the
-    /// topic requires a sync (`ketcd.flush=ack`, `flush.messages`).
+    /// Appends take effect in the order of the calls, even if they complete in another order. The result is
+    /// ready immediately, except in these cases:
+    ///
+    /// - The file must first be opened, extended or rolled, or a write would probably wait for the disk.
+    /// - A storage thread is still working on the log.
+    /// - The batch must be recompressed, or it is compressed and large.
+    /// - The batch comes from a coordinator.
+    /// - The topic requires a sync (`ketcd.flush=ack`, `flush.messages`).
+    ///
     /// # Cost
-    /// One pass for the CRC, one over the records' lengths (decompressed first, unless `log.validation=header`), one write into the
-    /// page cache. No allocation for small batches.
+    ///
+    /// An append makes one pass for the CRC, one pass over the lengths of the records, and one write into the
+    /// page cache. Compressed records are decompressed first, unless the topic has `log.validation=header`. A
+    /// small batch needs no allocation.
     pub fn append(
         self: &Arc<Self>,
         batch: impl Into<ProducedBatch>,
@@ -50,8 +61,9 @@ impl Log {
         self.append_and_unlock(batch.into(), leader_epoch, options, ())
     }
 
-    /// As [`Log::append`], for a caller that holds `lock` until the batch has its place in the order. It is released before the write, which
-    /// blocks if the disk hangs.
+    /// Appends one batch as [`Log::append`] describes, and drops the caller's `lock` as soon as the batch has
+    /// its place in the order of appends. The lock is thus released before the write, which blocks if the
+    /// disk hangs.
     pub fn append_and_unlock(
         self: &Arc<Self>,
         batch: ProducedBatch,
@@ -92,7 +104,8 @@ impl Log {
                 log.append_blocking(state, &mut batch, leader_epoch, options, now)
             }
         };
-        // Coordinators append under their locks, which must not be held while a disk hangs.
+        // Only a client's batch is written on this thread. Coordinators append under their own locks, which
+        // must not be held while a disk hangs.
         let guard = if matches!(options.origin, Origin::Client) { self.try_take_writer() } else { None };
         let Some(mut guard) = guard else {
             return self.sync_if_required(self.submit(blocking_append(batch)), &config);
@@ -108,7 +121,8 @@ impl Log {
         self.sync_if_required(MaybeFuture::Ready(result), &config)
     }
 
-    /// Releases the writer after an append. If the active file is nearly full, it is extended before an append has to wait for that.
+    /// Releases the writer after an append. If the active file is nearly full, a storage thread extends it
+    /// now, so that no append has to wait for that.
     pub(super) fn release_and_extend(self: &Arc<Self>, mut guard: WriterGuard<'_>, config: &TopicConfig) {
         let job = guard.with(|writer| {
             let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
@@ -121,8 +135,9 @@ impl Log {
         }
     }
 
-    /// What the transaction coordinator must confirm before the next transactional batch of a producer; `None` if its transaction is
-    /// open in this log. `epoch` is the leader epoch of the append.
+    /// Returns the guard that the next transactional batch of `producer` needs, once the transaction
+    /// coordinator has confirmed the transaction. Returns `None` if the transaction is already open in this
+    /// log. `epoch` is the leader epoch of the append.
     pub fn verification_guard(
         self: &Arc<Self>,
         producer: Producer,
@@ -138,7 +153,8 @@ impl Log {
         }
     }
 
-    /// Appends on a thread that may wait for the disk.
+    /// Appends a validated batch, and makes room for it if needed. Only a thread that may wait for the disk
+    /// calls this.
     fn append_blocking(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -164,13 +180,15 @@ impl Log {
         };
 
         if config.flush_ack && result.is_ok() {
-            // The client may be gone, and with it the result that waits for a sync. Consumers get the record only after one.
+            // Consumers get the records only after a sync. It is started here, because the client may be
+            // gone, and then nothing polls the result that would start it.
             drop(self.flush());
         }
         result
     }
 
-    /// Delays the result until the batch is synced, if the topic requires it.
+    /// Delays the result of the append `step` until its batch is synced, if `ketcd.flush=ack` or
+    /// `flush.messages` requires that.
     pub(super) fn sync_if_required<T: Send + 'static>(
         self: &Arc<Self>,
         step: MaybeFuture<Result<T, AppendError>>,
@@ -198,19 +216,21 @@ impl Log {
         }
     }
 
-    /// Keeps the log's writes off the threads that serve connections for a while: Linux delays them, or soon will.
+    /// Sends the log's writes to storage threads for a while, because Linux delays them or soon will. A
+    /// delayed write would stall a thread that serves connections.
     pub(crate) fn note_delayed_writes(&self) {
         let until = self.log_dir().clock.elapsed_ms().saturating_add(AFTER_DELAY_MS);
         self.writes.delayed_until_ms.store(until, Ordering::Relaxed);
     }
 
-    /// Whether a write was delayed a short time ago.
+    /// Whether [`Log::note_delayed_writes`] was called within the last [`AFTER_DELAY_MS`].
     pub(crate) fn are_writes_delayed(&self) -> bool {
         let until = self.writes.delayed_until_ms.load(Ordering::Relaxed);
         until > 0 && self.log_dir().clock.elapsed_ms() < until
     }
 
-    /// Whether an append must wait for a sync now (`UnifiedLog.append`). This stays so until the sync is done: a repeated batch waits too.
+    /// Whether an append must now wait for a sync, as in Kafka's `UnifiedLog.append`. The answer stays true
+    /// until the sync is done, so a producer's retry of the batch waits too.
     fn is_flush_due(&self) -> bool {
         let config = self.config_ref();
         let unsynced = self.log_end_offset().get().saturating_sub(self.recovery_point().get());
@@ -219,7 +239,7 @@ impl Log {
     }
 }
 
-/// The job that extends the active file ahead of time.
+/// Returns a job that extends the active file before an append needs the space.
 fn extension_job(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
     let segment = Arc::clone(&writer.segment);
     let position = writer.end.position;

@@ -1,12 +1,19 @@
-//! Lets the copy of a compacted log go on with another leader (rule F9).
+//! Lets a follower go on copying a compacted log when the leader changes (rule F9).
 //!
-//! A follower needs a tombstone only if it has an older record of that key, and a marker only if that transaction is open in its log. So it notes
-//! how far its leaders had compacted their logs before it copied from them.
+//! A follower needs a tombstone only if it has an older record of that key. It needs a transaction marker
+//! only if that transaction is open in its log. So the follower stores how far its leaders had compacted
+//! their logs before it copied from them. That offset is the end of its *clean copy*, and is kept as a note
+//! in the [segment list](crate::partition_log::segment_list).
 //!
-//! For example, a copy begins when the leader has cleaned its log up to offset 900. At offset 300 another broker takes over, which has removed
-//! tombstones up to offset 700. The records that they deleted were gone before the copy began, so the follower goes on. If it has an open
-//! transaction, whose marker may be gone too, it first cuts its log back to an offset at which none is open. If the new leader had removed a
-//! tombstone at offset 950, the copy would begin again.
+//! For example, a follower begins to copy when its leader has cleaned the log up to offset 900, and
+//! notes 900. When the copy has reached offset 300, another broker becomes the leader.
+//!
+//! - Suppose that the new leader has removed tombstones up to offset 700. The records that those tombstones
+//!   deleted were gone before the copy began, so the follower goes on at 300.
+//! - If a transaction has been open in the follower's log since offset 280, its marker may be gone too. The
+//!   follower then first truncates to 280, where no transaction is open.
+//! - Suppose instead that the new leader has removed a tombstone at offset 950. The follower may have the
+//!   record that this tombstone deleted, so the copy begins again.
 
 use std::io;
 use std::sync::Arc;
@@ -19,13 +26,14 @@ use crate::format::offset;
 use crate::partition_log::Log;
 use crate::segment::list::{CleanCopy, Rows};
 
-/// What a leader says about the compaction of its log. An offset is 0 if the follower has reached it, or if the leader's version does not send it.
+/// What a leader tells a follower about the compaction of its log. Either offset is 0 if the follower has
+/// reached it, or if the leader's version of ketcd does not send it.
 #[derive(Debug, Clone, Copy)]
 pub struct LeaderCompaction {
     pub epoch: LeaderEpoch,
-    /// The leader's [`Log::removed_end`].
+    /// The offset after the last tombstone or marker that the leader has removed ([`Log::removed_end`]).
     pub removed_end: Offset,
-    /// The leader's [`Log::cleaned_end`].
+    /// The offset up to which the leader has compacted its log ([`Log::cleaned_end`]).
     pub cleaned_end: Offset,
 }
 
@@ -37,10 +45,12 @@ impl Log {
             && (leader.removed_end > self.removed_end() || self.clean_copy_from(leader.epoch).is_none())
     }
 
-    /// Durably notes how far the leader has compacted its log. This replica may lead later, so it takes over the [`Log::removed_end`] too. The
-    /// follower must then fetch again, because the leader may have read the records of this response before a cleaning.
+    /// Durably notes how far the leader has compacted its log. This replica may lead later, so it also takes
+    /// over the leader's [`Log::removed_end`]. The follower must then fetch again, because the leader may
+    /// have read the records of this response before that compaction.
     ///
-    /// `unclean_epoch` is the last election whose winner may have lacked committed records, and has given their offsets to others.
+    /// `unclean_epoch` is the last election whose winner may have lacked committed records, and may have
+    /// given their offsets to other records. A note from before that election no longer counts.
     pub fn note_compaction(
         self: &Arc<Self>,
         leader: LeaderCompaction,
@@ -64,8 +74,11 @@ impl Log {
         })
     }
 
-    /// What a follower tells the leader of `epoch`: its records need no tombstone or marker before this offset. It is 0 if that says no more than
-    /// the end of its log does.
+    /// Returns the offset that a follower reports to the leader of `epoch`: the follower's records need no
+    /// tombstone or marker before it.
+    ///
+    /// Returns 0 if the log has reached that offset anyway, if a transaction is open, or if the follower has
+    /// not noted this leader's compaction.
     pub fn end_of_clean_copy(&self, epoch: LeaderEpoch) -> Offset {
         match self.clean_copy_from(epoch) {
             Some(copy) if self.log_end_offset().get() < copy.end && self.first_undecided().is_none() => {
@@ -75,8 +88,8 @@ impl Log {
         }
     }
 
-    /// Where a follower must cut its log after its leader has answered that it may have missed a tombstone or marker. It is the end of the log
-    /// if nothing must be cut.
+    /// Returns the offset to which a follower must truncate its log, after its leader has answered that it
+    /// may have missed a tombstone or marker. Returns the log end offset if nothing must be removed.
     pub fn start_of_new_copy(&self) -> Offset {
         let start = self.log_start_offset();
         if self.clean_copy().is_none_or(|copy| copy.end < self.removed_end().get()) {
@@ -86,18 +99,20 @@ impl Log {
         self.undecided_since().map_or(self.log_end_offset(), offset).max(start)
     }
 
-    /// Whether records of the leader of `epoch` could make the note untrue, because that leader has not said how far it has compacted.
+    /// Whether appending records from the leader of `epoch` could make the note of the clean copy untrue,
+    /// because that leader has not said how far it has compacted.
     pub(super) fn would_outdate_clean_copy(&self, epoch: LeaderEpoch) -> bool {
         self.clean_copy()
             .is_some_and(|copy| copy.leader_epoch != epoch.get() && self.log_end_offset().get() < copy.end)
     }
 
-    /// Durably removes the note. The caller holds the writer of the open log.
+    /// Durably removes the note of the clean copy. The caller holds the writer of the open log.
     pub(super) fn forget_clean_copy(&self) -> Result<(), Unusable> {
         self.load_changed_notes(self.list.change(&self.location(), |rows| rows.notes.clean_copy = None))
     }
 
-    /// It is known once the log has been open.
+    /// Returns how far the leaders had compacted their logs when this replica copied from them. Returns
+    /// `None` if there is no such note, or if the log has not been opened yet.
     pub(crate) fn clean_copy(&self) -> Option<CleanCopy> {
         self.expiry.lock().as_ref()?.clean_copy
     }

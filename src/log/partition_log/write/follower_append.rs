@@ -1,4 +1,5 @@
-//! Appends of a follower: the log gets the leader's batches unchanged (rules F5 and F8, KIP-101).
+//! Appends the batches that a follower has fetched. The log stores them unchanged, with the leader's offsets
+//! and epochs (rules F5 and F8, KIP-101).
 
 use std::collections::VecDeque;
 use std::sync::Arc;
@@ -20,17 +21,25 @@ use crate::removal_reason::RemovalReason;
 use crate::segment::list::Notes;
 
 impl Log {
-    /// Appends the leader's batches unchanged, with their offsets and epochs: all of them, or those before the first invalid one.
-    /// Offsets that compaction removed at the leader are missing here too.
+    /// Appends the leader's batches unchanged, with their offsets and epochs. If a batch is invalid, the
+    /// batches before it are still appended. Offsets that compaction has removed at the leader are missing in
+    /// this log too.
     ///
-    /// An empty log also accepts a batch that begins before the log start offset and ends after it: the leader's records were deleted up to
-    /// the middle of that batch. The log start offset does not change.
+    /// An empty log also accepts a batch that begins before the log start offset and ends after it. That
+    /// happens when the leader's records were deleted up to the middle of the batch. The log start offset
+    /// does not change.
     ///
-    /// Completes immediately, like [`Log::append`], unless the file must be opened, extended or rolled first. With `ketcd.flush=ack` or a
-    /// due `flush.messages` it completes after the sync: only then may the leader learn the new end.
+    /// The result is normally ready immediately, unless the file must first be opened, extended or rolled.
+    /// With `ketcd.flush=ack`, or when `flush.messages` is reached, the result waits for the sync, because
+    /// only then may the leader learn the new end.
     ///
-    /// Errors: [`AppendError::Corrupt`], [`AppendError::NotContiguous`] if a batch begins before the log's end,
-    /// [`AppendError::StaleLeaderEpoch`] if epochs go down or exceed `current_epoch`; [`AppendError::Unusable`].
+    /// # Errors
+    ///
+    /// - [`AppendError::Corrupt`] if a batch is malformed or has a wrong CRC.
+    /// - [`AppendError::NotContiguous`] if a batch begins before the log's end.
+    /// - [`AppendError::StaleLeaderEpoch`] if a batch's epoch is below the log's latest epoch or above
+    ///   `current_epoch`.
+    /// - [`AppendError::Unusable`] if the log cannot be written.
     pub fn append_as_follower(
         self: &Arc<Self>,
         records: Bytes,
@@ -39,7 +48,9 @@ impl Log {
         self.append_as_follower_and_unlock(records, current_epoch, ())
     }
 
-    /// As [`Log::append_as_follower`], for a caller that holds a lock: see [`Log::append_and_unlock`].
+    /// Appends the leader's batches as [`Log::append_as_follower`] describes, and drops the caller's `lock`
+    /// as soon as they have their place in the order of appends. The lock is thus released before the write,
+    /// which blocks if the disk hangs.
     pub fn append_as_follower_and_unlock(
         self: &Arc<Self>,
         records: Bytes,
@@ -74,7 +85,8 @@ impl Log {
         self.sync_if_required(step, &config)
     }
 
-    /// [`Log::append_as_follower`] for callers that hold the log's writer.
+    /// Appends batches unchanged, with their offsets and epochs, for a caller that already holds the log's
+    /// writer in `state`. Waits for the disk.
     pub(crate) fn append_here(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -84,19 +96,24 @@ impl Log {
         Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.latest_ms())
     }
 
-    /// Raises the log start offset to `to`, at most to the high watermark, for a follower (rule F8) or an eviction. Whole segments are
-    /// deleted soon after. Runs on the log's queue, also if the result is dropped; after a failure, the next response of the leader repeats
-    /// it.
+    /// Raises the log start offset to `to`, but not beyond the high watermark. A follower does this to follow
+    /// its leader (rule F8), and a tiered log does it to evict records. The segments before the new start are
+    /// deleted soon afterwards.
+    ///
+    /// The change is queued, and happens even if the caller drops the result. A failure is not reported,
+    /// because the leader's next response causes another attempt.
     pub fn raise_log_start(self: &Arc<Self>, to: Offset, reason: RemovalReason) -> MaybeFuture<()> {
         let to = to.min(self.high_watermark());
         if to <= self.log_start_offset() {
             return MaybeFuture::Ready(());
         }
-        // Many logs may get here concurrently, and each write of the offsets would take two syncs.
+        // The offset is raised only in memory. Many logs may get here at once, and each write of the
+        // checkpoint would take two syncs.
         self.submit(move |log, state| log.begin_later(state, to, reason)).map(drop)
     }
 
-    /// The end offset that counts for the high watermark: the log end, or with `ketcd.flush=ack` the end of the synced records.
+    /// Returns the end offset that counts for the high watermark. That is the log end offset, or with
+    /// `ketcd.flush=ack` the end of the synced records.
     pub fn durable_end_offset(&self) -> Offset {
         let end = self.log_end_offset();
         if self.config_ref().flush_ack { end.min(self.recovery_point()) } else { end }
@@ -105,7 +122,7 @@ impl Log {
 
 /// Batches from the leader that are not appended yet.
 struct Incoming {
-    /// The valid batches before the first invalid one.
+    /// The remaining valid batches. The first invalid batch and all batches after it are left out.
     batches: VecDeque<(BatchHeader, Bytes)>,
     first_error: Option<AppendError>,
     current_epoch: LeaderEpoch,
@@ -126,7 +143,8 @@ impl Incoming {
         incoming
     }
 
-    /// Appends batches as long as this does not wait for a disk. `Ok(false)`: some are left.
+    /// Appends batches for as long as that needs no wait for a disk. Returns `Ok(false)` if a storage thread
+    /// must do the rest.
     fn write_while_room(
         &mut self,
         log: &Arc<Log>,
@@ -159,7 +177,8 @@ impl Incoming {
             && let Some((first, _)) = self.batches.front()
             && first.base_offset != end
         {
-            // The records were fetched from an end that recovery did not find: this is no gap of the leader's log.
+            // The follower has fetched from an estimated end, and recovery has found another end. The
+            // difference must not be taken for a gap in the leader's log.
             let expected = offset(end);
             let got = offset(first.base_offset);
             return Err(AppendError::NotContiguous { expected, got });
@@ -201,7 +220,11 @@ fn write(
     writer.write(log, header, head, body, config)
 }
 
-/// A leader that has given up damaged records covers them with one empty batch, of whose offsets this log may have the first.
+/// Shortens an empty batch that begins before the log's `end` and reaches beyond it, so that it begins at
+/// `end`. Returns any other batch unchanged.
+///
+/// A leader that has given up damaged records covers their offsets with one empty batch. This log may still
+/// have the first of those records.
 fn from_log_end(header: BatchHeader, bytes: Bytes, end: i64) -> (BatchHeader, Bytes) {
     if header.record_count > 0
         || header.has_producer_id()
@@ -221,7 +244,8 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
 
     if header.base_offset > end {
         note_gap(log)?;
-        // Offsets in a segment are stored relative to its first one (`LogSegment.canConvertToRelativeOffset`).
+        // A segment stores offsets relative to its base offset, in 32 bits (Kafka's
+        // `LogSegment.canConvertToRelativeOffset`).
         if header.last_offset() - segment > i64::from(i32::MAX) {
             log.begin_after_gap(state, header.base_offset)?;
         }
@@ -237,7 +261,8 @@ fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -
     Ok(())
 }
 
-/// Stores on disk that this log may have gaps, as the cleaner does. Otherwise recovery would treat a gap as damage.
+/// Durably records that this log may have gaps in its offsets, by giving it an entry in the cleaner's
+/// checkpoint. Otherwise recovery would treat a gap as damage.
 fn note_gap(log: &Log) -> Result<(), AppendError> {
     if log.cleaned_offset().is_none() {
         let partition = log.partition().clone();

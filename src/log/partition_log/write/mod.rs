@@ -1,4 +1,7 @@
-//! Appends, syncs, truncations and retention. An append passes [`validate`], [`append`], [`super::writer_queue`] and [`super::writer`].
+//! Changes an open log: appends, syncs, truncations and retention.
+//!
+//! A leader's append begins in [`append`]. The batch is checked in [`validate`], gets its turn in
+//! [`super::writer_queue`], and is written in [`super::writer`].
 
 pub(crate) mod append;
 pub(crate) mod clean_copy;

@@ -1,7 +1,9 @@
-//! Writes points: positions of the active segment at which recovery and truncation can begin (rule S17).
+//! Writes *points*, which are positions in the active segment at which recovery and truncation can begin
+//! (rule S17).
 //!
-//! A point consists of the index entries before it, a producer snapshot and a row of the list, written in this order. Appends only capture the
-//! state, and a storage thread writes it.
+//! A point consists of the index entries before it, a producer snapshot, and a *row* in the [segment
+//! list](crate::partition_log::segment_list), which describes the segment up to that position. The three
+//! parts are written in this order. An append only captures the state, and a storage thread writes it.
 
 use std::io;
 use std::sync::Arc;
@@ -20,16 +22,17 @@ use crate::segment::Segment;
 use crate::segment::index::FilesGuard;
 use crate::segment::list::{Notes, Row};
 
-/// Between two points, a log gets at least this many times the bytes of its snapshot.
+/// Between two points, a log grows by at least this many times the size of its producer snapshot. That limits
+/// the cost of points in a log with many producers.
 const RECORDS_PER_SNAPSHOT: usize = 16;
-/// The snapshot of more producers takes too long for a thread that serves connections.
+/// With more producers than this, encoding the snapshot takes too long for a thread that serves connections.
 const QUICK_SNAPSHOT_PRODUCERS: usize = 1000;
 
-/// The state of a log at its end.
+/// The captured state of a log at `offset`, which was its end at that time.
 struct Point {
     offset: i64,
     snapshot: Vec<u8>,
-    /// An empty segment has none.
+    /// The row for `ketcd-segments`. An empty segment has no row.
     row: Option<Row>,
 }
 
@@ -38,7 +41,8 @@ impl Writer {
         self.end.position >= self.next_point
     }
 
-    /// Lets a storage thread write the new index entries, and a point if one is due. While the last such job runs, a later append does this.
+    /// Lets a storage thread write the new index entries, and a point if a point is due. Does nothing while
+    /// the previous such job is still running, because a later append calls this again.
     #[cold]
     pub fn store_in_background(&mut self, log: &Arc<Log>) {
         let Some(job) = self.background_job.begin() else { return };
@@ -70,16 +74,19 @@ impl Writer {
         log.store_point(&files, &self.segment, &point)
     }
 
-    /// Writes a point after one has failed. Waits for the disk, and fails while a storage thread writes another.
+    /// Writes a point again after the write of a point has failed. Waits for the disk. Fails while a storage
+    /// thread is writing another point.
     pub fn repeat_point(&mut self, log: &Log) -> Result<(), Unusable> {
-        // ORDER: an earlier point that is written later would shorten the `.txnindex`.
+        // ORDER: no background job may be running. If its earlier point were written after this point, it
+        // would shorten the `.txnindex`.
         let Some(_job) = self.background_job.begin() else {
             return Err(Unusable::Io(Arc::new(io::ErrorKind::ResourceBusy.into())));
         };
         self.write_point(log).map_err(|error| log.point_failed(error))
     }
 
-    /// Makes sure that no captured point is written any more, because the records will change. The segment takes no more appends.
+    /// Ensures that no captured point is written any more, because the records are about to change. Waits for
+    /// a point that is being written. The segment takes no more appends afterwards.
     pub fn cancel_points(&self) {
         self.segment.end_extensions();
         drop(self.segment.indexes.lock_files());
@@ -99,7 +106,8 @@ impl Writer {
 }
 
 impl Log {
-    /// Appends go on without points, but their index entries stay in memory, and the next roll will fail. So the log counts as failing.
+    /// Marks the log as failing if a point could not be written. Appends go on without points, but their
+    /// index entries stay in memory, and the next roll will fail.
     pub(crate) fn report_point(&self, written: io::Result<()>) {
         if let Err(error) = written {
             self.point_failed(error);
@@ -112,7 +120,8 @@ impl Log {
         error
     }
 
-    /// Handles the result of a write that only saves space or a later scan. The log goes on, unless its disk has failed.
+    /// Handles the result of a write that only saves space or a later scan. The log goes on, unless its disk
+    /// has failed.
     pub(crate) fn report_optional(&self, written: io::Result<()>) {
         let Err(error) = written else { return };
         let error = self.log_dir().write_error("index of a log", error);
@@ -144,7 +153,8 @@ impl Log {
         let index_files = self.index_files();
         let has_indexes = index_files.store(files, segment)?;
 
-        // ORDER: a snapshot proves that the aborted transactions before it are on the disk, also to earlier versions.
+        // ORDER: the aborted transactions are stored before the snapshot. Recovery takes a snapshot as proof
+        // that they are on the disk, also in earlier versions of ketcd.
         index_files.store_aborted(segment, point.offset)?;
         let location = self.location();
         location

@@ -1,6 +1,8 @@
-//! Deletes old records: by age, by size, by DeleteRecords. Never above the high watermark, never bytes that a reader holds (rule S3).
+//! Deletes old records by age, by size and for DeleteRecords. It never deletes records above the high
+//! watermark, and never changes bytes that a reader holds (rule S3).
 //!
-//! A tiered log deletes only what lies before its start. Its leader applies the retention to both tiers, and raises that start (rule R2).
+//! A tiered log deletes only the segments before its log start offset. Its leader applies the retention
+//! settings to both tiers, and raises that offset (rule R2).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -22,21 +24,28 @@ use crate::segment::list::Notes;
 use crate::segment::scan::{ScanOptions, scan_from};
 
 impl Log {
-    /// Whether this log has all settings that etcd has now.
+    /// Waits for a confirmation that this log has the settings that etcd has now, and returns whether it
+    /// came.
     pub async fn has_current_settings(&self) -> bool {
         let confirmation = self.log_dir().confirm_settings();
         confirmation.await.is_ok()
     }
 
-    /// Deletes whole segments that the topic's retention no longer keeps, as of `now` on the wall clock. Returns how many.
+    /// Deletes the whole segments that the topic's retention no longer keeps at the wall-clock time `now`.
+    /// Returns the number of deleted segments.
     pub fn apply_retention(self: &Arc<Self>, now: Millis) -> MaybeFuture<Result<usize, Unusable>> {
         self.submit_as(Work::Rewrite, move |log, state| log.retain(state, now))
     }
 
-    /// Deletes the records before `before`: the log start offset moves immediately, and housekeeping then deletes whole segments.
-    /// Returns the new log start offset once it is on the disk. On a full disk it is stored later, as with Kafka.
+    /// Deletes the records before the offset `before`. The log start offset moves immediately, and
+    /// housekeeping later deletes whole segments.
     ///
-    /// Errors: [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
+    /// Returns the new log start offset once it is on the disk. If the disk is full, the call succeeds and
+    /// the offset is stored later, as in Kafka.
+    ///
+    /// # Errors
+    ///
+    /// Returns [`ReadError::OffsetOutOfRange`] if `before` is above the high watermark.
     pub fn delete_records_before(
         self: &Arc<Self>,
         before: Offset,
@@ -57,7 +66,8 @@ impl Log {
             if before > log.log_start_offset() {
                 log.begin_later(state, before, reason)?;
             }
-            // An earlier request may have raised the offset, and still wait for the disk.
+            // The offset is stored even if this request did not raise it, because an earlier request may have
+            // raised it and may still be waiting for the disk.
             Ok((log.log_start_offset(), log.store_log_start()))
         });
 
@@ -70,19 +80,21 @@ impl Log {
         }))
     }
 
-    /// Stores the log start offset together with those of other logs.
+    /// Stores the log start offset in its checkpoint. Logs that ask at the same time share one write.
     fn store_log_start(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
         let log = Arc::clone(self);
         let directory_id = self.directory_id();
         self.log_dir().store_soon(Checkpoint::LogStart, move |offsets| {
-            // A move takes the offset along. It is read only now, because the log may have restarted at another one.
+            // A log that has moved has taken its offset to the new directory. The offset is read only now,
+            // because the log may have restarted at another offset since the call.
             if log.directory_id() == directory_id && !log.is_removed() {
                 offsets.insert(log.partition().clone(), log.log_start_offset().get());
             }
         })
     }
 
-    /// Raises the log start offset in memory. Housekeeping writes the offsets of all logs together.
+    /// Raises the log start offset to `start` without waiting for a sync. Housekeeping later writes the start
+    /// offsets of all logs in one checkpoint.
     pub(crate) fn begin_later(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -96,10 +108,12 @@ impl Log {
         self.append_notes(Notes { log_start: Some(self.log_start_offset().get()), ..Notes::default() });
         self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
         if self.config_ref().remote_storage_enable {
-            // The disk may be small. After a failure, the next retention check tries again.
+            // A tiered log may be on a small disk, so its segments are deleted at once. After a failure, the
+            // next retention check tries again.
             let _ = self.retain(state, self.log_dir().clock.earliest_ms());
 
-            // Only the leader closes segments in order to copy them, so a follower's would keep its evicted records until it is full.
+            // Only the leader rolls segments in order to upload them. Without this roll, a follower's active
+            // segment would keep its evicted records until the segment is full.
             if is_follower && self.begins_in_active_segment() {
                 self.writer(state)?.roll(self, &self.config())?;
             }
@@ -112,7 +126,8 @@ impl Log {
         self.segments().is_some_and(|all| first_offset(&all) < self.log_start_offset())
     }
 
-    /// Whether the log start offset lies in the first segment, and the log has fewer records after it than that segment has before it.
+    /// Whether the log start offset lies in the first segment, and that segment has more offsets before the
+    /// start than the whole log has after it.
     pub fn is_mostly_deleted(&self) -> bool {
         let Some(segments) = self.segments() else { return false };
         let start = self.log_start_offset().get();
@@ -121,7 +136,8 @@ impl Log {
         remaining < deleted && !self.has_deleted_segments()
     }
 
-    /// Deletes the segments before the log start offset without waiting for the next retention check.
+    /// Queues the deletion of the segments before the log start offset, without waiting for the next
+    /// retention check.
     pub(crate) fn free_space(self: &Arc<Self>) {
         let start = self.log_start_offset().get();
         let is_deleted = |segment: &Arc<Segment>| segment.size_bytes() > 0 && segment.end_offset() <= start;
@@ -138,14 +154,15 @@ impl Log {
         active.is_some_and(|active| active.base_offset() < self.log_start_offset().get())
     }
 
-    /// Whether an open log has segments before its start offset.
+    /// Whether the log is open and still has a sealed segment that lies wholly before the log start offset.
     pub(crate) fn has_deleted_segments(&self) -> bool {
         let segments = self.segments_ref();
         let second = segments.as_ref().and_then(|all| all.get(1));
         second.is_some_and(|second| second.base_offset() <= self.log_start_offset().get())
     }
 
-    /// Whether [`Log::apply_retention`] could find something to delete at `now`. Touches no file, also if the log is closed.
+    /// Whether [`Log::apply_retention`] could find something to delete at `now`. Touches no file, even if the
+    /// log is closed.
     pub(crate) fn is_retention_due(&self, now: Millis) -> bool {
         let config = self.config_ref();
         let segments = self.segments_ref();
@@ -154,17 +171,20 @@ impl Log {
         let first = first.unwrap_or_else(|| self.first_largest_timestamp.load(Ordering::Relaxed));
         let is_too_large = config.retention_bytes.is_some_and(|most| self.size_bytes() > most);
         let is_too_old = config.retention_ms.is_some_and(|most| now.saturating_sub(first) > most);
-        // The active segment may have only records before the start, for example if the leader has removed them first.
+        // The size counts too, because the active segment may have only records before the log start offset,
+        // for example if the leader has removed them first.
         let has_records = self.log_end_offset() > self.log_start_offset() || self.size_bytes() > 0;
         self.is_recovered()
             && (self.has_deleted_segments()
                 || (applies_retention(&config) && has_records && (is_too_large || is_too_old)))
     }
 
-    /// Stores the first segment's largest timestamp for [`Log::is_retention_due`]. Waits for the disk.
+    /// Remembers the first segment's largest timestamp, so that [`Log::is_retention_due`] need not read a
+    /// file. Waits for the disk.
     pub(crate) fn note_first_timestamp(&self) {
         let first = self.segments().and_then(|all| all.first().cloned());
-        // An empty segment may get records later, and one that cannot be read may be readable later: check them each time.
+        // An empty segment may get records later, and an unreadable segment may become readable. Both get
+        // `Millis::MIN`, so that every retention check looks at them again.
         let first = first.filter(|first| first.size_bytes() > 0).map(|first| self.last_written_of(&first));
         let first = first.filter(|first| *first != Millis::MAX);
         self.first_largest_timestamp.store(first.unwrap_or(Millis::MIN), Ordering::Relaxed);
@@ -179,7 +199,8 @@ impl Log {
         deleted
     }
 
-    /// Deletes only the segments before the log start offset, which needs no confirmed settings (rule S16).
+    /// Deletes only the segments before the log start offset. Unlike retention, this needs no settings that
+    /// etcd has confirmed (rule S16).
     pub(crate) fn delete_segments_before_start(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -201,8 +222,9 @@ impl Log {
         if count == 0 {
             return Ok(0);
         }
-        // If the active segment is deleted too, the log needs a new one first (`UnifiedLog.deleteSegments`). Without it the others are still
-        // deleted: that may free the space or the inode that it needs.
+        // If the active segment is deleted too, the log first needs a new active segment, as in Kafka's
+        // `UnifiedLog.deleteSegments`. If that roll fails, the other segments are still deleted, which may
+        // free the space or the inode that the roll needs.
         let rolled = if count == segments.len() { writer.roll(self, config) } else { Ok(()) };
         if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
             return rolled.map(|()| 0);
@@ -221,7 +243,9 @@ impl Log {
         let [records, indexes @ ..] = SegmentFile::ALL;
         for (at, segment) in deleted.iter().enumerate() {
             if let Err(error) = remove_files(self, &permit, segment.base_offset(), &[records]) {
-                // The next check begins with this segment. A file left before a gap would look like the end of the log after a crash.
+                // The segment returns to the log, so that the next check begins with it. If later segments
+                // were removed instead, this file would lie before a gap, and would look like the end of the
+                // log after a crash.
                 self.set_segments(Some(segments.iter().skip(at).cloned().collect()));
                 return Err(self.log_dir().write_error("deletion of a segment", error));
             }
@@ -250,17 +274,19 @@ impl Log {
         }
     }
 
-    /// How many of the first segments may be deleted (`UnifiedLog.deleteOldSegments`).
+    /// Returns how many segments at the beginning of the log may be deleted, as in Kafka's
+    /// `UnifiedLog.deleteOldSegments`.
     fn deletable(&self, segments: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> usize {
         let start = self.log_start_offset().get();
         let high_watermark = self.high_watermark().get();
         let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
         let mut excess = if applies_retention(config) { excess } else { 0 };
 
-        // As in Kafka, the active segment otherwise stays even if all its records are deleted.
+        // Unless space is scarce, the active segment stays even if all its records are deleted, as in Kafka.
         let is_space_scarce = config.remote_storage_enable || self.log_dir().is_full();
 
-        // Lost records have no age, and other replicas may have them. They are deleted only with a later segment that has records.
+        // Records that damage has destroyed have no age, and other replicas may still have them. So a segment
+        // with holes is deleted only together with a later segment that has records.
         let lacks_records = |segment: &Segment| segment.has_holes() && segment.end_offset() > start;
         let mut count = 0;
         for (at, segment) in segments.iter().enumerate() {
@@ -297,12 +323,14 @@ impl Log {
             && is_old(self.confirm_last_written(segment))
     }
 
-    /// As [`Log::last_written_of`], but does not believe a time index alone, which may be cut or zeroed (rule S6).
+    /// Returns the time from which a segment ages, after confirming it with the segment's last batches if
+    /// only the time index gave it. That index may be cut short or zeroed (rule S6). Returns [`Millis::MAX`]
+    /// if the batches cannot be read now.
     fn confirm_last_written(&self, segment: &Arc<Segment>) -> Millis {
         if segment.listed_end().is_none() {
             match self.largest_timestamp_after_index(segment) {
                 Ok(found) => segment.set_largest_timestamp(found.max(self.largest_timestamp_of(segment))),
-                // Retention must go on.
+                // A damaged segment must not stop retention.
                 Err(ReadError::Damaged { .. }) => {}
                 Err(_) => return Millis::MAX,
             }
@@ -310,7 +338,8 @@ impl Log {
         self.last_written_of(segment)
     }
 
-    /// Reads the batches from the last entry of the time index on. If they end early, the segment then knows its holes.
+    /// Returns the largest timestamp of the batches from the last entry of the time index on. If those
+    /// batches end too early, the segment is checked, so that it knows its damaged ranges.
     fn largest_timestamp_after_index(&self, segment: &Arc<Segment>) -> Result<Millis, ReadError> {
         let base = segment.base_offset();
         let size = segment.size_bytes();
@@ -326,20 +355,24 @@ impl Log {
         Ok(end.largest.0)
     }
 
-    /// The time from which a segment ages: its largest timestamp or, if its records have no timestamps, the last write of its file
-    /// (`LogSegment.largestTimestamp`). Waits for the disk.
+    /// Returns the time from which a segment ages, like Kafka's `LogSegment.largestTimestamp`. That is the
+    /// segment's largest timestamp or, if its records have no timestamps, the modification time of its file.
+    /// Waits for the disk.
     pub(crate) fn last_written_of(&self, segment: &Arc<Segment>) -> Millis {
         let largest = self.largest_timestamp_of(segment);
         if largest >= 0 {
             return largest;
         }
         let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
-        // A segment without a file time does not age: a disk error must not cause a deletion.
+        // A segment whose modification time cannot be read does not age, because a disk error must not cause
+        // a deletion.
         self.log_dir().volume.modified_ms(&path).ok().flatten().unwrap_or(Millis::MAX)
     }
 
-    /// The largest timestamp in a segment, from its time index if it has no row. -1 if it has none; [`Millis::MAX`] if it cannot be read now,
-    /// so that the segment does not look old. Waits for the disk.
+    /// Returns the largest timestamp in a segment, or -1 if its records have no timestamps. If the segment
+    /// has no row in `ketcd-segments`, this reads its time index and waits for the disk.
+    ///
+    /// Returns [`Millis::MAX`] if the timestamp cannot be read now, so that the segment does not look old.
     pub(crate) fn largest_timestamp_of(&self, segment: &Arc<Segment>) -> Millis {
         if let Some(timestamp) = segment.largest_timestamp() {
             return timestamp;
@@ -353,7 +386,7 @@ impl Log {
         drop(no_swap);
 
         let timestamp = stored.or_else(|| {
-            // This rebuilds the index.
+            // The end of the time index is missing or damaged, and this search rebuilds the index.
             let last = self.last_time_entry(segment, |_| true).ok()?;
             Some(last.map_or(-1, |entry| entry.timestamp))
         });
@@ -361,7 +394,8 @@ impl Log {
     }
 }
 
-/// Whether the log itself deletes segments by age and size.
+/// Whether the log itself deletes segments by age and size. A tiered log does not, because its leader applies
+/// the retention to both tiers.
 const fn applies_retention(config: &TopicConfig) -> bool {
     config.cleanup_delete && !config.remote_storage_enable
 }

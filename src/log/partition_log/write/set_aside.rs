@@ -1,4 +1,7 @@
-//! Keeps the records of a log as a stray, where a truncation would remove what may be their last copy.
+//! Sets records aside before a truncation removes what may be their last copy.
+//!
+//! The records become a *stray*, which is a log that stays on the disk but is not served. An operator can
+//! make a topic of a stray.
 
 use std::io;
 use std::sync::Arc;
@@ -25,33 +28,40 @@ use crate::removal_reason::RemovalReason;
 use crate::segment::listing::Listing;
 use crate::segment::scan::map_segment;
 
-/// The name of the operation [`Log::set_aside`] in error messages.
+/// The name that error messages give to the making of a stray.
 const KEEP: &str = "keeping a log as a stray";
 
-/// Why a log is kept although its topic exists.
+/// The reason that is given for keeping a whole log as a stray although its topic exists.
 const LEADER_LACKS_RECORDS: &str = "the leader lacks committed records";
 
-/// What is known about the records of a follower that its leader lacks (rule F3).
+/// Says whether the records that a follower has, and its leader lacks, may have been acknowledged (rule F3).
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Diverged {
-    /// The leader of this epoch has all records that were acknowledged with acks=all.
+    /// The leader of `epoch` has all records that were acknowledged with acks=all, so the diverging records
+    /// can be removed.
     Uncommitted { epoch: LeaderEpoch },
-    /// The winner of this election may have lacked such records.
+    /// The winner of `election` may have lacked acknowledged records, so the diverging records are copied to
+    /// a stray before they are removed.
     MaybeAcknowledged { election: LeaderEpoch },
 }
 
 impl Log {
-    /// As [`Log::restart_at`], but keeps the old log as a stray: the leader was elected without its committed records, and this may be their
-    /// last copy. An operator can make a topic of it.
+    /// Restarts the log, empty, at the offset `at`, and keeps the old log on the disk as a stray.
+    ///
+    /// A follower does this when a leader was elected without its committed records, because the old log may
+    /// be their last copy. An operator can make a topic of the stray.
     pub fn set_aside(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
         self.submit_as(Work::Rewrite, move |log, state| {
             log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, at))
         })
     }
 
-    /// Truncates the log to `end`, for a follower whose log diverges from its leader's. If compaction removed records because of newer ones that
-    /// are truncated now, the log would lack keys that the leader has. Then it is kept as a stray and begins again, empty, at its log start:
-    /// everything is copied from the leader. If the leader's log begins elsewhere, rule F8 applies.
+    /// Truncates the log to `end`, for a follower whose log diverges from its leader's log.
+    ///
+    /// If the log was compacted beyond `end`, compaction may have removed records in favour of newer records
+    /// that are now truncated. The log would then lack keys that the leader has. So such a log is kept as a
+    /// stray and begins again, empty, at its log start offset, and the follower copies everything from the
+    /// leader. If the leader's log begins elsewhere, rule F8 applies.
     pub fn truncate_diverged(
         self: &Arc<Self>,
         end: Offset,
@@ -88,8 +98,9 @@ impl Log {
         self.rewrite(state, KEEP, |writer| self.restart_keeping_stray(writer, begin))
     }
 
-    /// Makes a stray of the first damaged segment and the later ones, if the log has no record since `election`. Call it before they are cut: the
-    /// winner may lack their intact records.
+    /// Makes a stray of the first damaged segment and all later segments. Call it before those segments are
+    /// cut, because the winner of `election` may lack their intact records. Does nothing if the log is not
+    /// damaged, or if it has reached the epoch of that election.
     pub fn copy_damaged_to_stray(
         self: &Arc<Self>,
         election: LeaderEpoch,
@@ -120,7 +131,7 @@ impl Log {
         self.make_stray(stray, base.max(self.log_start_offset()), |to| self.link_segments(bases, to))
     }
 
-    /// Makes a stray of the records from `start` on. Returns its id.
+    /// Copies the records from `start` on to a stray, and returns the stray's topic id.
     fn copy_to_stray(&self, start: Offset, election: LeaderEpoch) -> io::Result<TopicId> {
         let last = self.epoch_of(offset(self.log_end_offset().get() - 1)).unwrap_or(LeaderEpoch(-1));
         let stray = self.topic_id().of_set_aside(last, election);
@@ -128,7 +139,8 @@ impl Log {
         Ok(stray)
     }
 
-    /// Lets `fill` write the segments of a stray into a new directory, unless that stray exists, and syncs it.
+    /// Durably creates the stray with the id `stray`, unless it exists already. `fill` gets the name of a new
+    /// directory, and writes the segments into it.
     fn make_stray(
         &self,
         stray: TopicId,
@@ -139,7 +151,8 @@ impl Log {
         let aside = SetAside { partition: self.partition(), topic: self.topic_id(), stray, start };
 
         if log_dir.volume.file_size(&aside.directory())?.is_none() {
-            // Under this name, the next start deletes an incomplete copy.
+            // The copy is made under the name of a deleted log, so that the broker's next start removes it if
+            // it is incomplete.
             let unique = random::uuid().simple().to_string();
             let copy = aside_directory_name(self.partition(), &unique, DELETE_DIRECTORY_SUFFIX);
             log_dir.volume.create_directory(&copy)?;
@@ -147,7 +160,7 @@ impl Log {
             copied.inspect_err(|_| log_dir.finish_deletion(copy))?;
         }
 
-        // ORDER: the stray has its name on the disk before the log loses a record.
+        // ORDER: the stray's name is synced before the log loses a record.
         log_dir.volume.sync_directory("")
     }
 
@@ -162,7 +175,8 @@ impl Log {
         Ok(())
     }
 
-    /// Writes the batches from `start` on into the directory `to`. Only those of the first segment need space: the others are linked.
+    /// Writes the batches from `start` on into the directory `to`. Only the batches of the first segment need
+    /// disk space, because the later segments are hard-linked where that is possible.
     fn copy_records(&self, start: Offset, to: &str) -> io::Result<()> {
         let volume = &self.log_dir().volume;
         let (cut, segments) =
@@ -187,21 +201,22 @@ impl Log {
 
     fn restart_keeping_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
         let log_dir = self.log_dir();
-        // It may be the last copy: all of it must be on the disk.
+        // The log may be the last copy of its records, so all of it must be on the disk.
         self.finish_files(writer)?;
         let _no_sync = self.syncs.running.lock();
         self.write_epochs()?;
-        // The copies of all partitions have the same id, so that they can be adopted together.
+        // The strays of all partitions of a topic get the same id, so that they can be adopted together.
         write_topic_id(&log_dir.volume, &self.directory(), self.topic_id().of_strays())?;
         if let Err(error) = keep(&log_dir, self.partition(), self.log_start_offset(), LEADER_LACKS_RECORDS) {
-            // If this fails too, the next start takes the log for a stray.
+            // If the old id cannot be written back either, the broker's next start takes the log for a stray.
             let _ = write_topic_id(&log_dir.volume, &self.directory(), self.topic_id());
             return Err(error.into());
         }
         let stray = self.topic_id().of_strays();
         self.permit(RemovalReason::SetAside { stray }, self.log_start_offset().get()..writer.end.offset)?;
 
-        // ORDER: the old log is safe before its offsets are forgotten: until then, the next attempt must find them committed.
+        // ORDER: the old log is safe as a stray before its offsets are forgotten. If an earlier step fails,
+        // the next attempt must still find that the records are committed.
         self.store_offset(Checkpoint::RecoveryPoint, Offset::ZERO)?;
         self.limit_checkpoints(at.get())?;
         self.lower_known_end(0, at.get());

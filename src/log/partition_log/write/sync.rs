@@ -1,4 +1,5 @@
-//! Syncs a log to disk: one sync for all waiting callers (group commit), the recovery point, and handling of failed syncs.
+//! Syncs a log to the disk and advances its recovery point. All callers that wait at the same time share one
+//! sync (group commit). This module also decides what a failed sync means for the log directory.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
@@ -14,28 +15,31 @@ use crate::partition_log::Log;
 use crate::partition_log::failing::Attempt;
 use crate::segment::Segment;
 
-/// What a log has not synced yet, and who waits for that.
+/// What a log has not synced yet, and the callers that wait for a sync.
 #[derive(Debug, Default)]
 pub(crate) struct Syncs {
     queue: Mutex<SyncQueue>,
-    /// Held while files are synced and while the log is truncated, so that the recovery point never covers truncated records.
+    /// This lock is held while files are synced and while the log is truncated, so that the recovery point
+    /// never covers truncated records.
     pub running: Mutex<()>,
-    /// Bytes appended with `ketcd.flush=ack` that are not synced yet.
+    /// The number of bytes that were appended with `ketcd.flush=ack` and are not synced yet.
     pub unsynced_bytes: AtomicUsize,
     /// Whether the partition's directory has file names that are not synced.
     pub directory_dirty: AtomicBool,
-    /// Whether the log was removed: its directory's name may belong to another log. Changes under the lock `running`.
+    /// Whether the log was removed, so that the name of its directory may belong to another log. The value
+    /// changes only under the lock `running`.
     pub removed: AtomicBool,
 }
 
-/// Callers that wait for the next sync. Bound: appends in flight for this partition.
+/// The callers that wait for the next sync. The appends in flight for this partition limit their number.
 #[derive(Debug, Default)]
 struct SyncQueue {
     /// Whether a sync is queued or running.
     running: bool,
     /// Whether a caller has asked for a sync since the last one began.
     is_wanted: bool,
-    /// [`ketcd_base::types::Clock::elapsed_ms`] when housekeeping first found unsynced bytes.
+    /// The time at which housekeeping first found unsynced bytes, on the scale of
+    /// [`ketcd_base::types::Clock::elapsed_ms`].
     unsynced_since_ms: Option<Millis>,
     waiters: Vec<oneshot::Sender<Result<(), Unusable>>>,
 }
@@ -53,7 +57,8 @@ impl Log {
         self.queue_sync(None);
     }
 
-    /// Whether bytes have waited for their sync for `flush_ms` or longer (`flush.ms`). Counts from the first call that found them.
+    /// Whether unsynced bytes have waited for `flush_ms` or longer (`flush.ms`). Call it only while the log
+    /// has such bytes. The wait counts from the first call, and begins again after a call has returned true.
     pub(crate) fn unsynced_for(&self, flush_ms: Millis) -> bool {
         let now = self.log_dir().clock.elapsed_ms();
         let mut queue = self.syncs.queue.lock();
@@ -79,7 +84,8 @@ impl Log {
         self.log_dir().storage.run(Work::Sync, move || self.serve_sync());
     }
 
-    /// Makes one sync. For callers that came meanwhile, the log queues again: a busy log must not keep the thread from others.
+    /// Runs one sync and answers the callers that waited for it. If more callers came meanwhile, the log
+    /// queues for a thread again, so that a busy log cannot keep the thread from other logs.
     fn serve_sync(self: Arc<Self>) {
         let mut queue = self.syncs.queue.lock();
         queue.is_wanted = false;
@@ -100,7 +106,8 @@ impl Log {
         }
     }
 
-    /// Whether something changed since the last sync, or a sync would fail.
+    /// Whether anything has changed since the last sync. Also returns true if a sync would fail, so that the
+    /// caller gets that error.
     fn needs_sync(&self) -> bool {
         let is_synced = self.is_recovered() && self.recovery_point() >= self.log_end_offset();
         !is_synced
@@ -111,18 +118,23 @@ impl Log {
             || self.epochs.is_dirty.load(Ordering::Acquire)
     }
 
-    /// Syncs everything that is not synced yet and advances the recovery point (rule S7). Waits for the disk.
+    /// Syncs everything that is not synced yet, advances the recovery point (rule S7), and returns the offset
+    /// up to which the log is synced. Waits for the disk.
     ///
-    /// Errors: [`Unusable::Offline`]: a failed sync takes the directory offline (rule S4). [`Unusable::Closed`] if the log was removed.
+    /// # Errors
+    ///
+    /// - [`Unusable::Offline`] if the sync fails, which takes the log directory offline (rule S4).
+    /// - [`Unusable::Closed`] if the log was removed, or was closed with unsynced records.
     pub(crate) fn sync_now(&self) -> Result<Offset, Unusable> {
         let _one_at_a_time = self.syncs.running.lock();
-        // A log that is closed after a failed operation has records that are not synced, and no open file.
+        // A log that was closed after a failed operation may have unsynced records, but no open file to sync.
         let is_unfinished = !self.is_open() && self.recovery_point() < self.log_end_offset();
         if self.is_removed() || is_unfinished {
             return Err(Unusable::Closed);
         }
         self.log_dir().check()?;
-        // ORDER: read the bytes before the end, and the end before the sync: all of these records lie below it, and the sync covers them.
+        // ORDER: the byte count is read before the end, and the end before the sync. So all counted records
+        // lie below `end`, and the sync covers them.
         let unsynced_bytes = self.syncs.unsynced_bytes.swap(0, Ordering::AcqRel);
         let end = self.log_end_offset();
         self.sync_all().inspect_err(|error| {
@@ -152,7 +164,8 @@ impl Log {
     fn sync_files(&self) -> Result<(), Unusable> {
         let segments = self.segments_ref();
         let segments = segments.as_ref().map(|all| all.as_slice()).unwrap_or_default();
-        // Unsynced segments still have an open file. A cleaned segment, which is synced, may lie between them.
+        // Every unsynced segment still has an open file. They need not be neighbours, because a segment that
+        // the cleaner has written and synced may lie between them.
         let unsynced: Vec<_> =
             segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
         let last = unsynced.len().saturating_sub(1);
@@ -166,7 +179,7 @@ impl Log {
         Ok(())
     }
 
-    /// Syncs the records of a segment, and its time index once that is complete.
+    /// Syncs the records of a segment, and also its time index if the segment is sealed.
     pub(crate) fn sync_segment(&self, segment: &Segment, file: &DataFile) -> Result<(), Unusable> {
         let log_dir = self.log_dir();
         file.sync().map_err(|error| log_dir.fail("sync", &error))?;
@@ -182,7 +195,8 @@ impl Log {
         let log_dir = self.log_dir();
         let failed = |error| log_dir.fail_unless_temporary("sync of a directory", error);
 
-        // ORDER: recovery looks for epochs only above the recovery point.
+        // ORDER: the epochs are written before the recovery point rises, because recovery looks for missing
+        // epochs only in the batches above that point.
         let has_synced_names = self.write_epochs()?;
         if has_new_names && !has_synced_names {
             log_dir.volume.sync_directory(&self.directory()).map_err(failed)?;
@@ -190,7 +204,7 @@ impl Log {
         log_dir.sync_root().map_err(failed)
     }
 
-    /// Makes the next sync cover the names in the partition's directory.
+    /// Makes the next sync include the partition's directory, because a file name in it has changed.
     pub(crate) fn note_names_changed(&self) {
         self.syncs.directory_dirty.store(true, Ordering::Release);
     }

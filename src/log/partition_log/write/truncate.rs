@@ -1,4 +1,19 @@
-//! Truncates logs: a follower removes the records that diverge from its leader (rules F2 to F4).
+//! Truncates a log, or empties it and restarts it at another offset. A follower does this to remove the
+//! records that diverge from its leader's log (rules F2 to F4).
+//!
+//! The broker may crash after any step, so the steps have a fixed order. For example, a log has segments at
+//! offsets 0, 100 and 200, ends at 250, and is truncated to 150. One batch has the offsets 148 to 152.
+//!
+//! 1. A batch is never split, so the new end is 148. The segment at 100 will become the active segment.
+//! 2. The recovery point and the other checkpoints are lowered to at most 148, on the disk. Otherwise a
+//!    recovery would take the removed records for damage.
+//! 3. The rows of the [segment list](crate::partition_log::segment_list) that describe records from 148 on
+//!    are removed.
+//! 4. The segment at 200 is removed, and the segment at 100 is zeroed from the batch at 148 on. If a reader
+//!    may still hold those bytes, the file is replaced by a shorter copy instead (rule S3).
+//! 5. The producer state is rebuilt from the last snapshot before the cut, and the file is synced.
+//! 6. The leader epochs that begin at 148 or later are removed. They come last, because a follower that
+//!    crashed earlier needs them to find the divergence again.
 
 use std::io::{self, ErrorKind};
 use std::sync::Arc;
@@ -31,11 +46,14 @@ use crate::segment::listing::Listing;
 use crate::segment::scan::{Scan, ScanOptions, resume};
 
 impl Log {
-    /// Truncates the log so that it ends at `end`, even if compaction left no record there. If `end` is inside a batch, the log ends where
-    /// that batch begins. An `end` at or after the log's end only removes epochs without records (`UnifiedLog.truncateTo`). An `end` before
-    /// the log's start leaves the log empty, beginning at `end`.
+    /// Truncates the log so that it ends at `end`, even if compaction has left no record there.
     ///
-    /// Bytes that readers hold do not change. After a crash the disk has the old log, the new log, or an
+    /// - If `end` is inside a batch, the log ends where that batch begins.
+    /// - If `end` is at or after the log's end, only the epochs without records are removed, as in Kafka's
+    ///   `UnifiedLog.truncateTo`.
+    /// - If `end` is before the log's start, the log becomes empty and begins at `end`.
+    ///
+    /// Bytes that readers hold do not change. After a crash, the disk has the old log, the new log, or an
     /// intermediate state that recovery cuts to a batch boundary.
     pub(crate) fn truncate(
         self: &Arc<Self>,
@@ -49,7 +67,7 @@ impl Log {
                     self.permit(reason, end.max(self.log_start_offset()).get()..writer.end.offset)?;
                 return self.truncate_files(writer, &permit, end);
             }
-            // An epoch that began there without a record is not in the leader's log either.
+            // An epoch that began at the log's end and has no record is not in the leader's log either.
             let log_end = writer.end.offset;
             self.change_epochs(|epochs| epochs.truncate_from_end(log_end));
             Ok(())
@@ -65,23 +83,26 @@ impl Log {
         let _no_sync = self.syncs.running.lock();
         let start = self.log_start_offset();
         let cut = if end < start { None } else { self.find_cut(end.get())? };
-        // If the cut is inside a batch that DeleteRecords deleted in part, nothing remains.
+        // No record remains if the cut is inside a batch whose first records DeleteRecords has deleted.
         let Some(cut) = cut.filter(|cut| cut.end_offset >= start.get()) else {
             return self.restart(writer, permit, end.min(start));
         };
         let new_end = cut.end_offset;
         let is_committed = new_end < self.high_watermark().get();
 
-        // ORDER: first the recovery point on the disk moves below the cut; then the cut; then the epochs. After a gap, only the cut
-        // finds the end of the last batch before it.
+        // ORDER: the stored recovery point moves below the cut, then the files are cut, and then the epochs.
+        // If the cut may follow a gap in the offsets, the end of the last remaining batch is not known yet,
+        // so the recovery point goes back to the base offset of the segment.
         let recovery_point = self.recovery_point().get().min(new_end);
         let may_follow_gap = self.may_have_gaps() || cut.position == cut.target.size_bytes();
         let certain =
             if may_follow_gap { recovery_point.min(cut.target.base_offset()) } else { recovery_point };
-        // ORDER: housekeeping writes the offsets in memory to the disk at any time.
+        // ORDER: the offsets in memory are lowered first, because housekeeping may write them to the
+        // checkpoints at any time.
         self.lower_known_end(certain, new_end);
         self.limit_checkpoint(Checkpoint::RecoveryPoint, certain)?;
-        // New records after the cut are neither cleaned nor committed: after a crash the checkpoints must not cover them.
+        // The records that will be appended after the cut are neither cleaned nor committed, so the
+        // checkpoints must not cover their offsets after a crash.
         self.limit_checkpoints(new_end)?;
 
         let last = self.cut(writer, permit, &cut, is_committed)?;
@@ -89,7 +110,8 @@ impl Log {
             |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
         sync(writer)?;
         if last < new_end {
-            // Compaction left no record just before the cut: an empty segment at `new_end` preserves the log's end.
+            // Compaction has left no record just before the cut. An empty segment at `new_end` preserves the
+            // log's end.
             self.seal_gap(writer, new_end)?;
             sync(writer)?;
         }
@@ -103,9 +125,9 @@ impl Log {
         Ok(())
     }
 
-    /// Removes all records and restarts the log, empty, at `at`.
+    /// Removes all records and restarts the log, empty, at the offset `at`.
     ///
-    /// After a crash the disk has the old log, a part of it, or the new one.
+    /// After a crash, the disk has the old log, a part of the old log, or the new log.
     pub fn restart_at(
         self: &Arc<Self>,
         at: Offset,
@@ -128,8 +150,9 @@ impl Log {
     }
 
     fn restart(self: &Arc<Self>, writer: &mut Writer, permit: &Permit, at: Offset) -> Result<(), FileError> {
-        // ORDER: first the recovery point, so that segments left by a crash do not count as damaged and their epochs are restored from
-        // their batches. Then the log start offset: recovery restarts the log there if no remaining segment reaches it.
+        // ORDER: the recovery point is lowered first, so that segments which a crash leaves behind do not
+        // count as damaged, and get their epochs back from their batches. The log start offset is stored
+        // next. Recovery restarts the log at that offset if no remaining segment reaches it.
         let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
         let recovery_point = self.recovery_point().min(first).min(at);
         self.lower_known_end(recovery_point.get(), at.get());
@@ -161,12 +184,14 @@ impl Log {
         })
     }
 
-    /// Restarts an empty log at `base`, where a batch begins that contains the log start offset: the leader deleted records up to the
-    /// middle of this batch. The log start offset stays.
+    /// Restarts an empty log with a segment at `base`, where the batch that contains the log start offset
+    /// begins. The leader has deleted records up to the middle of that batch. The log start offset does not
+    /// change.
     pub(super) fn begin_within(self: &Arc<Self>, state: &mut WriterState, base: i64) -> Result<(), Unusable> {
         self.rewrite(state, "truncation", |writer| {
             let _no_sync = self.syncs.running.lock();
-            // ORDER: first the recovery point: the new segment ends before the old one.
+            // ORDER: the recovery point is lowered first, because the new segment ends before the old segment
+            // did.
             self.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
             self.recovery_point.fetch_min(base, Ordering::AcqRel);
             let permit = self.permit_before_start(writer.end.offset)?;
@@ -174,7 +199,7 @@ impl Log {
         })
     }
 
-    /// Begins a new segment at `base`, after offsets that the leader's log does not have any more.
+    /// Begins a new segment at `base`, and so skips offsets that the leader's log no longer has.
     pub(super) fn begin_after_gap(
         self: &Arc<Self>,
         state: &mut WriterState,
@@ -188,7 +213,7 @@ impl Log {
         })
     }
 
-    /// Removes all segments and creates an empty one at `at`.
+    /// Removes all segments and creates an empty segment at `at`.
     fn replace_segments(
         self: &Arc<Self>,
         writer: &mut Writer,
@@ -199,9 +224,11 @@ impl Log {
         self.clear_list()?;
 
         let old = self.segments();
-        // ORDER: readers must not take removed files for damage.
+        // ORDER: the segments leave the log before their files are removed, so that readers do not take a
+        // missing file for damage.
         self.set_segments(Some(Vec::new()));
-        // ORDER: the last one first. After an error or a crash, a log without its first segments would look like one after retention.
+        // ORDER: the last segment is removed first. If an error or a crash left only the later segments, the
+        // log would look as if retention had shortened it.
         for segment in old.iter().flat_map(|all| all.iter().rev()) {
             remove_segment(self, permit, segment.base_offset())?;
         }
@@ -212,7 +239,8 @@ impl Log {
         Ok(())
     }
 
-    /// Creates an empty segment at `end`, the log's end, which is after the last batch.
+    /// Makes an empty segment at `end` the active segment. `end` is the log's end, which a gap separates from
+    /// the last batch.
     fn seal_gap(self: &Arc<Self>, writer: &mut Writer, end: i64) -> Result<(), FileError> {
         let base = writer.segment.base_offset();
         if writer.end.position > 0 {
@@ -221,7 +249,8 @@ impl Log {
         if base == end {
             return Ok(());
         }
-        // The log keeps its first segment, empty, because the log begins there.
+        // The empty segment stays, because it may be the first segment, whose base offset says where the log
+        // begins.
         writer.finish_segment(self)?;
         let producers = std::mem::take(&mut writer.producers);
         *writer = create_segment(self, end)?;
@@ -230,7 +259,8 @@ impl Log {
         Ok(())
     }
 
-    /// Truncates the segments. Returns the end offset of the last remaining batch. `is_committed`: committed records are removed.
+    /// Truncates the segments at `cut`, replaces the writer, and returns the end offset of the last remaining
+    /// batch. `is_committed` says that committed records are among the removed records.
     fn cut(
         self: &Arc<Self>,
         writer: &mut Writer,
@@ -243,21 +273,25 @@ impl Log {
 
         writer.cancel_points();
         let (rows, start) = self.cut_list(cut)?;
-        // The snapshots of the later segments show how far the aborted transactions of the target may reach.
+        // The directory is listed before the later segments are removed, because their snapshots show how far
+        // the aborted transactions of the target segment may reach.
         let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
 
-        // ORDER: an extension may be queued for the old segment. It must not change the file of the new one.
+        // ORDER: extensions end before the file is cut. An extension may still be queued for the old
+        // `Segment`, and must not change the file once the new `Segment` has it.
         target.end_extensions();
         let old_end = target.size_bytes();
-        // ORDER: readers must not take removed files and zeros for damage.
+        // ORDER: readers learn the new end before the files change, so that they do not take missing files
+        // and zeros for damage.
         target.publish(cut.end_offset, position);
         self.set_segments(Some(segments.iter().take(at + 1).cloned().collect()));
         for later in segments.iter().skip(at + 1).rev() {
             remove_segment(self, permit, later.base_offset())?;
         }
 
-        // Readers of committed records are not counted: only an unclean election or a restore removes those. If the copy fails, as on a
-        // full disk, the high watermark is lowered already, and the next attempt needs no space.
+        // Readers of committed records are not counted, because only an unclean election or a restore removes
+        // such records. So their removal always copies the file. If the copy fails, for example on a full
+        // disk, the high watermark is already lowered, and the next attempt needs no space.
         let file = if position < old_end && (is_committed || self.has_uncommitted_reads()) {
             self.cut_copy(permit, target, position)?
         } else {
@@ -269,7 +303,8 @@ impl Log {
         let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
         let mut found = resume(&map, start, options, |_, _| {})?;
         if found.end.position < position {
-            // The recovery that follows finds the damage. Appends here would overwrite intact batches.
+            // The error causes a recovery, which finds the damage. Appending at this position would overwrite
+            // intact batches.
             return Err(io::Error::new(ErrorKind::InvalidData, "a batch before the truncation is damaged"));
         }
         let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
@@ -288,7 +323,8 @@ impl Log {
         Ok(last)
     }
 
-    /// Removes the rows after the last point before a cut (rule S17). Returns the others, and where the scan up to the cut begins.
+    /// Finds the last usable row before `cut` in `ketcd-segments`, and durably removes all later rows
+    /// (rule S17). Returns the remaining rows, and the state from which the segment is scanned up to the cut.
     fn cut_list(&self, cut: &TruncationPoint) -> io::Result<(Rows, Scan)> {
         let base = cut.target.base_offset();
         let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), base))?;
@@ -311,12 +347,13 @@ impl Log {
         let volume = &self.log_dir().volume;
         let path = SegmentFile::Log.path(&directory, segment.base_offset());
         gate::cut_copy(permit, volume, &path, position)?;
-        // ORDER: the name is synced before the epochs are cut, and before the copy gets records.
+        // ORDER: the rename is synced before the epochs are truncated, and before the copy gets records.
         volume.sync_directory(&directory)?;
         volume.open_to_change(&path).map(Arc::new)
     }
 
-    /// Overwrites the records of a segment from `position` to `end` with zeros. This costs nothing for the records before them.
+    /// Overwrites the bytes of a segment from `position` to `end` with zeros. Unlike a copy, this costs
+    /// nothing for the records that remain.
     fn cut_in_place(
         &self,
         permit: &Permit,
@@ -329,7 +366,8 @@ impl Log {
             None => {
                 let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
                 let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
-                // If the log was adopted, the old broker may have appended to the file.
+                // If the log was adopted from another broker, that broker may have appended to the file
+                // since.
                 let end = file.size()?.max(u64::from(end));
                 (file, end)
             }
@@ -338,15 +376,18 @@ impl Log {
         Ok(file)
     }
 
-    /// Finds where the batch with offset `end` begins; `None` if the log has no segments.
+    /// Finds where a truncation to `end` cuts the log, which is the beginning of the batch that contains
+    /// `end`. Returns `None` if the log has no segments.
     pub(super) fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
         let Some(segments) = self.segments() else { return Ok(None) };
-        // The future active segment: the last one that begins before the cut, or the first.
+        // The last segment that begins before `end` becomes the active segment. If no segment does, the first
+        // segment is used.
         let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
         let Some(target) = segments.get(at).cloned() else { return Ok(None) };
         let (own_end, end_position) = target.tail();
         let end_offset = segments.get(at + 1).map_or(own_end, |next| next.base_offset());
-        // A hole that ends at the cut goes too: it would pass for a gap of compaction.
+        // A damaged range that reaches the cut is removed too. At the end of the log, it would pass for a gap
+        // that compaction has left.
         if let Some(hole) = target.hole_ahead_of(end - 1).filter(|hole| hole.offsets.start <= end) {
             return Ok(Some(TruncationPoint {
                 at,
@@ -374,13 +415,13 @@ impl Log {
     }
 }
 
-/// The position of a truncation.
+/// The place at which a truncation cuts a log.
 pub(super) struct TruncationPoint {
-    /// Index of the segment that will be the last.
+    /// The index of `target` among the log's segments. That segment becomes the last.
     pub at: usize,
     pub target: Arc<Segment>,
-    /// Where it will end.
+    /// The byte position at which `target` will end.
     pub position: u32,
-    /// The log's new end.
+    /// The log end offset after the truncation.
     pub end_offset: i64,
 }

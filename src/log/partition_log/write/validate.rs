@@ -1,5 +1,6 @@
-//! Validation of batches before they are appended (`LogValidator`, `UnifiedLog.analyzeAndValidateRecords`), and the changes that the
-//! topic's configuration requires. Everything here runs outside the log's lock.
+//! Validates a batch before it is appended, as Kafka's `LogValidator` and
+//! `UnifiedLog.analyzeAndValidateRecords` do. It also changes the timestamps and the codec where the topic's
+//! configuration requires that. Nothing here takes a lock of the log.
 
 use std::cell::Cell;
 use std::cmp::Ordering;
@@ -19,24 +20,30 @@ use crate::{AppendOptions, Origin};
 const ATTRIBUTE_CODEC: i16 = 0x07;
 /// The decompressed records of a batch may be this many times `max.message.bytes`.
 const PLAIN_FACTOR: usize = 100;
-/// Larger compressed batches are checked on a storage thread, because a data runtime has other connections to serve.
+/// A compressed batch that is larger than this is checked on a storage thread, because the calling thread has
+/// other connections to serve.
 const QUICK_BYTES_MAX: usize = 32 << 10;
-/// The largest decompressed size on a data runtime. A batch that exceeds it is checked again on a storage thread.
+/// The largest size to which a thread that serves connections decompresses a batch. A batch that exceeds it
+/// is checked again on a storage thread.
 pub(super) const QUICK_PLAIN_BYTES_MAX: usize = 256 << 10;
 /// A thread keeps its buffer for decompressed records up to this size.
 const BUFFER_KEPT_BYTES: usize = 4 << 20;
-/// The most refused records in a response. More than a producer puts into one batch.
+/// The largest number of refused records that a response lists. It is more than a producer normally puts into
+/// one batch.
 const REFUSED_RECORDS_MAX: usize = 10_000;
 /// Kafka's value for "no timestamp", which is not checked against bounds.
 const NO_TIMESTAMP: Millis = -1;
 const NOT_ONE_BATCH: &str = "a produce request must have exactly one batch per partition";
 
-/// The time of an append, for the timestamps of its records.
+/// The broker's readings of the time for one append, with which the timestamps of the records are checked or
+/// replaced.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct BrokerTime {
-    /// Decides what is too old, so that one clock that is ahead refuses nothing (rule S15).
+    /// The time on which the brokers agree. It decides which timestamps are too old, so that a single clock
+    /// that is ahead refuses no record (rule S15).
     pub agreed: Millis,
-    /// This machine's clock if that is later. After a sleep, its clients have that time before the next comparison of the clocks.
+    /// The later of `agreed` and this machine's clock. It decides which timestamps are too new. After the
+    /// machine has slept, its clients use the new time before the brokers have compared their clocks again.
     pub latest: Millis,
     /// The timestamp that the records get if the topic has `message.timestamp.type=LogAppendTime`.
     pub log_append_time: Millis,
@@ -46,7 +53,7 @@ impl BrokerTime {
     pub fn read(clock: &Clock, config: &TopicConfig) -> Self {
         let agreed = clock.latest_ms();
         let latest = agreed.max(clock.now_ms());
-        // Few topics need this time, and the others do not read the clock once more for it.
+        // Few topics use LogAppendTime, so the other topics are spared another reading of the clock.
         let log_append_time = if config.log_append_time { clock.log_append_time_ms() } else { agreed };
         Self { agreed, latest, log_append_time }
     }
@@ -55,16 +62,16 @@ impl BrokerTime {
 /// A validated batch. Its header has no offsets and no leader epoch yet.
 #[derive(Debug, Clone)]
 pub(crate) struct ValidatedBatch {
-    /// The header to be stored, without base offset and leader epoch.
+    /// The header that will be stored. The append fills in the base offset and the leader epoch.
     pub header: BatchHeader,
-    /// The whole batch; its first 61 bytes are replaced by `header`.
+    /// The whole batch. When it is written, `header` replaces its first 61 bytes.
     pub batch: Bytes,
-    /// The time that became the records' timestamp, with `message.timestamp.type=LogAppendTime`.
+    /// The time that became the records' timestamp, if the topic has `message.timestamp.type=LogAppendTime`.
     pub log_append_time: Option<Millis>,
 }
 
 impl ValidatedBatch {
-    /// The bytes after the header.
+    /// Returns the records, which are the bytes after the header.
     pub fn body(&self) -> &[u8] {
         self.batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()
     }
@@ -72,7 +79,11 @@ impl ValidatedBatch {
 
 /// Returns the header of `batch`, which must be exactly one batch.
 ///
-/// Errors: [`AppendError::Corrupt`], [`AppendError::UnsupportedMagic`], or [`AppendError::InvalidRecord`] if it is not exactly one batch.
+/// # Errors
+///
+/// - [`AppendError::Corrupt`] if the header is malformed or the batch is cut short.
+/// - [`AppendError::UnsupportedMagic`] if the batch is not in the format v2.
+/// - [`AppendError::InvalidRecord`] if there is no batch or more than one, or if the record count is wrong.
 pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendError> {
     if batch.bytes.is_empty() {
         return Err(invalid(NOT_ONE_BATCH));
@@ -91,7 +102,8 @@ pub(super) fn read_header(batch: &ProducedBatch) -> Result<BatchHeader, AppendEr
     }
 }
 
-/// As [`check`], for a thread that serves connections. `None`: that would take too long there.
+/// Runs [`check`] on a thread that serves connections. Returns `None` if the check would take too long there,
+/// so that a storage thread must do it.
 #[inline]
 pub(super) fn check_if_cheap(
     records: &Bytes,
@@ -111,7 +123,8 @@ pub(super) fn check_if_cheap(
     }
 }
 
-/// Whether a storage thread should check the batch: it must be recompressed, or it is compressed and too large for its caller.
+/// Whether a storage thread should check the batch. That is the case if the batch must be recompressed, or if
+/// it must be decompressed and either it is large or the caller is busy.
 fn is_heavy(header: &BatchHeader, config: &TopicConfig, is_caller_busy: bool) -> bool {
     let Some(codec) = header.codec() else { return false };
     let is_large = is_caller_busy || header.size_bytes() > QUICK_BYTES_MAX;
@@ -119,7 +132,7 @@ fn is_heavy(header: &BatchHeader, config: &TopicConfig, is_caller_busy: bool) ->
         || (codec != Codec::None && is_large && checks_records(header, codec, config))
 }
 
-/// Whether the records of a batch are checked, not only its header.
+/// Whether the records of a batch must be checked, and not only its header.
 fn checks_records(header: &BatchHeader, codec: Codec, config: &TopicConfig) -> bool {
     codec == Codec::None
         || config.validation_full
@@ -129,17 +142,19 @@ fn checks_records(header: &BatchHeader, codec: Codec, config: &TopicConfig) -> b
         || target_codec(header, codec, config) != codec
 }
 
-/// The largest allowed size of a batch's decompressed records, in bytes.
+/// Returns the largest allowed size of a batch's decompressed records, in bytes.
 pub(crate) fn plain_bytes_max(config: &TopicConfig) -> usize {
     (config.max_message_bytes as usize).saturating_mul(PLAIN_FACTOR).min(compression::DECOMPRESSED_BYTES_MAX)
 }
 
-/// Checks the batch with `header`, and applies the topic's configuration: timestamps, codec.
+/// Checks the batch in `records`, whose header is `header`, and gives it the timestamps and the codec that
+/// the topic requires. `plain_bytes_max` limits the size of the decompressed records.
 ///
-/// `plain_bytes_max` limits the decompressed records.
 /// # Cost
-/// One pass for the CRC, decompression into a buffer of the thread, and one pass over the start of each record. With
-/// `log.validation=header` compressed records are only decompressed if the topic's configuration needs it.
+///
+/// The check makes one pass for the CRC, decompresses the records into a buffer of the thread, and makes one
+/// pass over the start of each record. With `log.validation=header`, compressed records are decompressed only
+/// if another setting of the topic needs that.
 pub(crate) fn check(
     records: &Bytes,
     header: BatchHeader,
@@ -206,7 +221,8 @@ fn with_plain<T>(
     result
 }
 
-/// `max.message.bytes` applies to clients only: a coordinator's batch must not be split, so only the segment size limits it.
+/// Refuses a batch that is too large. `max.message.bytes` applies only to clients. A coordinator's batch must
+/// not be split, so only the segment size limits it.
 fn check_size(size_bytes: usize, config: &TopicConfig, origin: Origin) -> Result<(), AppendError> {
     let over = |max_bytes: u32| u32::try_from(size_bytes).map_or(true, |size| size > max_bytes);
     if origin == Origin::Client && over(config.max_message_bytes) {
@@ -292,7 +308,8 @@ fn check_records(
     Ok(summary.max_timestamp)
 }
 
-/// Why the topic refuses a record, in the order of `LogValidator.validateRecord`.
+/// Returns why the topic refuses a record, or `None` if it accepts the record. The checks have the order of
+/// Kafka's `LogValidator.validateRecord`.
 fn refusal(
     header: &BatchHeader,
     record: &RecordView<'_>,
@@ -310,7 +327,7 @@ fn refusal(
         .then_some(RecordRefusal::TimestampOutOfRange { timestamp, now: now.latest })
 }
 
-/// Checks the timestamps in the header only.
+/// Checks the two timestamps in the header, for a batch whose records are not read.
 fn check_header_timestamps(
     header: &BatchHeader,
     config: &TopicConfig,
@@ -335,7 +352,7 @@ fn is_in_bounds(timestamp: Millis, config: &TopicConfig, now: BrokerTime) -> boo
             && timestamp.saturating_sub(now.latest) <= config.message_timestamp_after_max_ms)
 }
 
-/// Writes the timestamps of the stored batch.
+/// Sets the largest timestamp and the timestamp type in the header that will be stored.
 fn stamp(checked: &mut ValidatedBatch, max_timestamp: Millis, config: &TopicConfig, now: BrokerTime) {
     let header = &mut checked.header;
     let (timestamp, log_append_time) =
@@ -346,7 +363,8 @@ fn stamp(checked: &mut ValidatedBatch, max_timestamp: Millis, config: &TopicConf
     }
 }
 
-/// The codec with which the topic stores batches that arrive with codec `source`. Markers stay as they are.
+/// Returns the codec with which the topic stores a batch that arrives with the codec `source`. Transaction
+/// markers keep their codec.
 fn target_codec(header: &BatchHeader, source: Codec, config: &TopicConfig) -> Codec {
     match config.compression {
         _ if header.is_control() => source,
