@@ -245,7 +245,12 @@ impl Log {
         // A full disk is reported once, and not again for each log on it.
         if health != LogHealth::Works && !log_dir.is_full() {
             let what = if health == LogHealth::NotOpened { "opened" } else { "written" };
-            warn!(partition = %self.partition(), path = %self.path().display(), cause, "a log cannot be {what}");
+            warn!(
+                partition = %self.partition(),
+                path = %self.path().display(),
+                cause,
+                "a log cannot be {what}"
+            );
         }
         log_dir.failed_logs.lock().insert(self.partition().clone());
         log_dir.health_changed();

@@ -126,7 +126,11 @@ impl Log {
         let Err(error) = written else { return };
         let error = self.log_dir().write_error("index of a log", error);
         if self.list.is_first_failure() {
-            warn!(partition = %self.partition(), %error, "indexes cannot be written: a recovery of this log takes longer");
+            warn!(
+                partition = %self.partition(),
+                %error,
+                "indexes cannot be written: a recovery of this log takes longer"
+            );
         }
     }
 

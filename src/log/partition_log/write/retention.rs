@@ -251,7 +251,11 @@ impl Log {
             }
             self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
             if let Err(error) = remove_files(self, &permit, segment.base_offset(), &indexes) {
-                warn!(partition = %self.partition(), %error, "an index of a deleted segment cannot be removed");
+                warn!(
+                    partition = %self.partition(),
+                    %error,
+                    "an index of a deleted segment cannot be removed"
+                );
             }
         }
         self.report_optional(self.list.remove_old_points(

@@ -93,7 +93,12 @@ impl Log {
             return self.truncate(state, end, reason);
         }
 
-        warn!(partition = %self.partition(), %end, cleaned, "the log was compacted beyond the end of the truncation: it is copied from the leader again");
+        warn!(
+            partition = %self.partition(),
+            %end,
+            cleaned,
+            "the log was compacted beyond the end of the truncation: it is copied from the leader again"
+        );
         let begin = end.min(self.log_start_offset());
         self.rewrite(state, KEEP, |writer| self.restart_keeping_stray(writer, begin))
     }
