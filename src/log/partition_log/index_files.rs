@@ -61,7 +61,7 @@ impl<'a> IndexFiles<'a> {
     fn store_index<E: IndexEntry>(&self, segment: &Segment, index: &RwLock<Index<E>>) -> io::Result<bool> {
         let volume = &self.location.volume;
         let path = self.path::<E>(segment);
-        let stored = index.read().stored().unwrap_or_default().bytes as u64;
+        let stored = index.read().stored().expect("only a scanned or rebuilt index is stored").bytes as u64;
         let bytes = index.read().unstored_bytes();
 
         match volume.replace_end(&path, stored, &bytes) {
@@ -84,7 +84,8 @@ impl<'a> IndexFiles<'a> {
     pub fn store_aborted(&self, segment: &Segment, end: i64) -> io::Result<()> {
         let bytes = segment.with_aborted(|all| {
             let count = all.partition_point(|aborted| aborted.last_offset < end);
-            transactions::encode_index(all.get(..count).unwrap_or_default())
+            let (before_end, _) = all.split_at(count);
+            transactions::encode_index(before_end)
         });
         let Some(bytes) = bytes else { return Ok(()) };
         if self.location.read_derived(SegmentFile::TxnIndex, segment.base_offset())? == bytes {
@@ -148,7 +149,7 @@ impl<'a> IndexFiles<'a> {
             return Ok(false);
         }
 
-        let stored = index.read().stored().unwrap_or_default().bytes;
+        let stored = index.read().stored().expect("the length of a mapped index is known").bytes;
         let map = index.read().map().cloned();
         let _call = self.location.volume.pending().begin("read");
         Ok(map.is_none_or(|map| map.populate(position..stored.min(position + E::BYTES)).is_ok()))

@@ -352,6 +352,12 @@ impl Log {
         self.segments.load_full()
     }
 
+    /// Returns the segments to a caller that holds the writer of the open log. No other thread can close the
+    /// log meanwhile.
+    fn open_segments(&self) -> Arc<Vec<Arc<Segment>>> {
+        self.segments().expect("an open log has published its segments")
+    }
+
     pub(super) fn segments_ref(&self) -> arc_swap::Guard<Option<Arc<Vec<Arc<Segment>>>>> {
         self.segments.load()
     }
@@ -382,7 +388,7 @@ impl Log {
     }
 
     pub(super) fn push_segment(&self, segment: Arc<Segment>) {
-        let mut segments: Vec<_> = self.segments().map(|all| all.as_ref().clone()).unwrap_or_default();
+        let mut segments = self.open_segments().to_vec();
         segments.push(segment);
         self.set_segments(Some(segments));
     }
@@ -507,7 +513,7 @@ impl Log {
         );
         assert!(recovery_point <= end, "{partition} is synced to {recovery_point}, but ends at {end}");
 
-        let segments = self.segments().expect("an open log has published its segments");
+        let segments = self.open_segments();
         assert!(are_in_order(&segments), "the segments of {partition} are out of order");
         assert!(
             segments.last().is_some_and(|last| Arc::ptr_eq(last, &writer.segment)),

@@ -419,7 +419,7 @@ impl Writer {
 pub(crate) fn jitter_ms(config: &TopicConfig) -> Millis {
     let most = config.segment_jitter_ms.min(config.roll_ms());
     match u64::try_from(most) {
-        Ok(most @ 1..) => i64::try_from(random::below(most)).unwrap_or_default(),
+        Ok(most @ 1..) => i64::try_from(random::below(most)).expect("the bound came from an i64"),
         _ => 0,
     }
 }

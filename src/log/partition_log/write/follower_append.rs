@@ -216,6 +216,7 @@ fn write(
     bytes: &Bytes,
     config: &TopicConfig,
 ) -> Result<(), AppendError> {
+    debug_assert!(bytes.len() >= BATCH_HEADER_BYTES, "a parsed batch has a whole header");
     let (head, body) = bytes.split_at(BATCH_HEADER_BYTES.min(bytes.len()));
     writer.write(log, header, head, body, config)
 }
@@ -233,7 +234,8 @@ fn from_log_end(header: BatchHeader, bytes: Bytes, end: i64) -> (BatchHeader, By
         return (header, bytes);
     }
     let rest = empty_batch(end, header.next_offset(), header.partition_leader_epoch);
-    BatchHeader::parse(&rest).map_or((header, bytes), |header| (header, rest.into()))
+    let header = BatchHeader::parse(&rest).expect("the last offsets of a valid batch make a valid batch");
+    (header, rest.into())
 }
 
 /// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.

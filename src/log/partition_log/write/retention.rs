@@ -217,7 +217,7 @@ impl Log {
         now: Millis,
     ) -> Result<usize, Unusable> {
         let writer = self.writer(state)?;
-        let Some(segments) = self.segments() else { return Ok(0) };
+        let segments = self.open_segments();
         let count = self.deletable(&segments, config, now);
         if count == 0 {
             return Ok(0);
@@ -229,7 +229,7 @@ impl Log {
         if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
             return rolled.map(|()| 0);
         }
-        let Some(segments) = self.segments() else { return Ok(0) };
+        let segments = self.open_segments();
         let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
         let start = first_offset(kept).get();
         debug_assert!(start <= self.high_watermark().get(), "retention removes uncommitted records");

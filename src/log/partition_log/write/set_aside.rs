@@ -130,6 +130,7 @@ impl Log {
             return Ok(());
         }
 
+        // If the log's directory is gone, no record is left to save. An error would block the repair forever.
         let mut bases = Listing::read(&log_dir.volume, &self.directory())?.unwrap_or_default().bases;
         bases.retain(|other| *other >= base.get());
         let stray = self.topic_id().of_set_aside(last, election).of_copy_in(log_dir.directory_id);

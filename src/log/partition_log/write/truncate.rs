@@ -153,7 +153,7 @@ impl Log {
         // ORDER: the recovery point is lowered first, so that segments which a crash leaves behind do not
         // count as damaged, and get their epochs back from their batches. The log start offset is stored
         // next. Recovery restarts the log at that offset if no remaining segment reaches it.
-        let first = self.segments().map_or(Offset::ZERO, |all| first_offset(&all));
+        let first = first_offset(&self.open_segments());
         let recovery_point = self.recovery_point().min(first).min(at);
         self.lower_known_end(recovery_point.get(), at.get());
         self.store_offset(Checkpoint::RecoveryPoint, recovery_point)?;
@@ -223,13 +223,13 @@ impl Log {
         writer.cancel_points();
         self.clear_list()?;
 
-        let old = self.segments();
+        let old = self.open_segments();
         // ORDER: the segments leave the log before their files are removed, so that readers do not take a
         // missing file for damage.
         self.set_segments(Some(Vec::new()));
         // ORDER: the last segment is removed first. If an error or a crash left only the later segments, the
         // log would look as if retention had shortened it.
-        for segment in old.iter().flat_map(|all| all.iter().rev()) {
+        for segment in old.iter().rev() {
             remove_segment(self, permit, segment.base_offset())?;
         }
         remove_snapshots(self)?;
@@ -268,14 +268,14 @@ impl Log {
         cut: &TruncationPoint,
         is_committed: bool,
     ) -> io::Result<i64> {
-        let Some(segments) = self.segments() else { return Ok(cut.end_offset) };
+        let segments = self.open_segments();
         let TruncationPoint { at, ref target, position, .. } = *cut;
 
         writer.cancel_points();
         let (rows, start) = self.cut_list(cut)?;
         // The directory is listed before the later segments are removed, because their snapshots show how far
         // the aborted transactions of the target segment may reach.
-        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.unwrap_or_default();
+        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.ok_or(ErrorKind::NotFound)?;
 
         // ORDER: extensions end before the file is cut. An extension may still be queued for the old
         // `Segment`, and must not change the file once the new `Segment` has it.
@@ -410,7 +410,7 @@ impl Log {
     }
 
     fn recount(&self) {
-        let size = self.segments().iter().flat_map(|all| all.iter()).map(|s| u64::from(s.size_bytes())).sum();
+        let size = self.open_segments().iter().map(|segment| u64::from(segment.size_bytes())).sum();
         self.size_bytes.store(size, Ordering::Relaxed);
     }
 }

@@ -73,6 +73,7 @@ pub(crate) struct ValidatedBatch {
 impl ValidatedBatch {
     /// Returns the records, which are the bytes after the header.
     pub fn body(&self) -> &[u8] {
+        debug_assert!(self.batch.len() >= BATCH_HEADER_BYTES, "a validated batch has a whole header");
         self.batch.get(BATCH_HEADER_BYTES..).unwrap_or_default()
     }
 }
@@ -168,6 +169,7 @@ pub(crate) fn check(
     check_fields(&header, origin)?;
 
     let codec = header.codec().ok_or_else(|| bad_compression("the codec is unknown"))?;
+    debug_assert!(records.len() >= BATCH_HEADER_BYTES, "the CRC check has refused a batch that is cut short");
     let body = records.get(BATCH_HEADER_BYTES..).unwrap_or_default();
     let mut checked = ValidatedBatch { header, batch: records.clone(), log_append_time: None };
     let mut max_timestamp = header.max_timestamp;
