@@ -22,8 +22,9 @@ pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() ->
     }
 }
 
-/// As [`retry`], for requests whose broker may be replaced by another. One attempt at a silent host takes the
-/// whole `limit`, so its successor gets one more.
+/// Repeats `attempt` with [`retry`], for requests that can fail over to another broker. A single attempt at a
+/// silent host takes the whole `limit`, so if the last error is an unreachable broker, one more attempt is
+/// made for the broker that replaces it.
 pub async fn retry_with_failover<T>(
     limit: Duration,
     mut attempt: impl AsyncFnMut() -> Outcome<T>,

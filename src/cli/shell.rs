@@ -68,7 +68,7 @@ fn page(command: &clap::Command) -> Outcome<String> {
     Ok(String::from_utf8_lossy(&page).into_owned())
 }
 
-/// Writes the page of a command and those of all commands below it.
+/// Writes the manual pages of a command and of all its subcommands.
 fn write_pages(command: &clap::Command, directory: &Path) -> Outcome {
     let name = command.get_display_name().unwrap_or_else(|| command.get_name());
     let file = directory.join(format!("{name}.1"));

@@ -14,7 +14,7 @@ pub struct VersionArgs {
     json: bool,
 }
 
-/// As `--json` prints it.
+/// The program's version and platform, as `--json` prints them.
 #[derive(Debug, Serialize)]
 struct Version {
     name: &'static str,

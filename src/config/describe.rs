@@ -94,7 +94,8 @@ impl Config {
         TOPIC_KEYS.iter().filter(shown).map(row).collect()
     }
 
-    /// Returns the rows of a group, with or without its own configuration. Cost: as [`Config::topic_config`].
+    /// Returns the rows of a group, with or without its own configuration. A call costs a few microseconds
+    /// and some allocations, like [`Config::topic_config`].
     pub fn describe_group(
         &self,
         overrides: &BTreeMap<String, String>,

@@ -19,7 +19,8 @@ pub const CORDONED_LOG_DIRS: &str = "cordoned.log.dirs";
 /// A topic configuration that deletes no records. It replaces values in etcd that cannot be parsed.
 pub const KEEP_ALL_RECORDS: [(&str, &str); 3] =
     [("cleanup.policy", "delete"), ("retention.ms", "-1"), ("retention.bytes", "-1")];
-/// The same for all topics without their own values.
+/// The broker keys with which topics that have no values of their own delete no records. These values replace
+/// values in etcd that cannot be parsed.
 pub const KEEP_ALL_RECORDS_BY_DEFAULT: [(&str, &str); 3] =
     [("log.cleanup.policy", "delete"), ("log.retention.ms", "-1"), ("log.retention.bytes", "-1")];
 
@@ -31,7 +32,8 @@ const KEEP_LOCAL_RECORDS: [(&str, &str); 4] = [
     ("log.local.retention.bytes", "-1"),
 ];
 
-/// The dynamic configuration of a broker: its own, and that of all brokers. Either may be absent.
+/// The dynamic configuration of a broker: its own values, and the defaults for all brokers. Either may be
+/// absent.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Dynamic<'a> {
     /// `ConfigEntity` of this broker.
@@ -41,8 +43,8 @@ pub struct Dynamic<'a> {
 }
 
 impl Dynamic<'_> {
-    /// The dynamic value of a broker key: this broker's, else that of all brokers. Invalid values are
-    /// ignored, unless records could then be deleted.
+    /// Returns the dynamic value of a broker key: this broker's own value, or else the default for all
+    /// brokers. Invalid values are ignored, unless records could then be deleted.
     pub(super) fn get(&self, key: &Key) -> Option<Value> {
         let of = |values: Option<&BTreeMap<String, String>>| {
             parse(key, values?.get(key.name)?, &KEEP_ALL_RECORDS_BY_DEFAULT)
@@ -67,7 +69,7 @@ impl Settings {
             let value = set.or_else(|| Some(self.layers(synonym.name).next()?.value.clone()))?;
             Some(converted(value, *synonym))
         });
-        // If no broker key is set, its default is the same as that of the topic key.
+        // If no broker key is set, the topic key's default applies, which equals the broker key's default.
         set.or_else(|| key.default_value())
     }
 }

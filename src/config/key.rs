@@ -5,7 +5,7 @@ use std::fmt;
 use ketcd_base::types::enumeration;
 
 enumeration! {
-    /// The type of a value, as Kafka's `ConfigDef.Type`. The numbers are those of
+    /// The type of a value, like Kafka's `ConfigDef.Type`. The numbers are the codes of
     /// `DescribeConfigsResponse.ConfigType`.
     pub enum Kind {
         /// `true` or `false`.
@@ -211,7 +211,8 @@ pub struct Key {
 pub struct Synonym {
     /// Name of the broker key.
     pub name: &'static str,
-    /// Factor from the broker key's unit to that of the other key: 3,600,000 from hours to milliseconds.
+    /// The factor that converts the broker key's unit to the unit of the topic key or group key, for example
+    /// 3,600,000 from hours to milliseconds.
     pub factor: i64,
 }
 

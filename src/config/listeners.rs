@@ -119,7 +119,8 @@ pub fn build(settings: &Settings, host_name: &str, problems: &mut Vec<Problem>) 
     Listeners { bound: listeners, advertised: advertised.collect(), inter_broker }
 }
 
-/// The endpoints of `key` without those of `controllers`; `None` if the key has no value.
+/// Returns the endpoints in `key`, except for the listeners named in `controllers`. Returns `None` if the key
+/// has no value.
 fn endpoints(
     settings: &Settings,
     key: &str,
@@ -270,7 +271,8 @@ fn parse_protocol_entry(entry: &str) -> Option<(String, SecurityProtocol)> {
     Some((name.trim().to_ascii_uppercase(), protocol))
 }
 
-/// The map with an entry for each listener: those of `known`, else PLAINTEXT.
+/// Returns a security protocol map with an entry for each listener. A listener gets its protocol from
+/// `known`, or PLAINTEXT if it is not in `known`.
 fn mapped(
     bound: &[Endpoint],
     controllers: &BTreeSet<String>,

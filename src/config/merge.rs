@@ -35,7 +35,7 @@ pub struct Settings {
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct ListenerKey {
-    /// As [`listener_id`] returns it.
+    /// The listener's name, normalized by [`listener_id`]: in lower case, with dots for `_` and `-`.
     pub listener: String,
     /// The SASL mechanism that the value is for.
     mechanism: Option<Mechanism>,
@@ -134,7 +134,8 @@ impl Settings {
         Problem::error(format!("{name} {what}")).about(name).at(&self.origin(name))
     }
 
-    /// As [`Settings::error`], for a probable mistake.
+    /// Returns a warning about a probable mistake, at the origin of `name`. `what` is the rest of a sentence
+    /// that starts with the name.
     pub(super) fn warning(&self, name: &str, what: &str) -> Problem {
         Problem { severity: Severity::Warning, ..self.error(name, what) }
     }
@@ -326,7 +327,8 @@ pub(super) fn why_ignored(name: &str) -> Option<&'static str> {
     IGNORED_PREFIXES.iter().find(|(prefix, _)| name.starts_with(prefix)).map(|(_, reason)| *reason)
 }
 
-/// `name = "value"`, without the value of a secret. `name` is that of `key`, or that for a single listener.
+/// Formats `name = "value"`, and hides the value of a secret. `name` is the name of `key`, or the form of
+/// that name for a single listener.
 pub(super) fn shown(name: &str, key: &Key, value: &str) -> String {
     // A URL that is refused may have a password in it.
     if key.sensitive() || matches!(key.check, Check::Url(_)) {

@@ -163,8 +163,9 @@ pub fn parse(key: &Key, text: &str) -> Result<Value, String> {
     Ok(value)
 }
 
-/// As [`parse`], but also understands times (`7d`, `1h 30m`) and sizes (`1GiB`, `64 MB`) where the key has a
-/// unit, and leaves out empty entries of a list, for example after a comma at its end.
+/// Parses a value of `key` that a person wrote. Unlike [`parse`], it understands times (`7d`, `1h 30m`) and
+/// sizes (`1GiB`, `64 MB`) where the key has a unit, and leaves out empty entries of a list, for example
+/// after a comma at its end.
 pub fn parse_human(key: &Key, text: &str) -> Result<Value, String> {
     if key.kind == Kind::List {
         let entries: Vec<&str> = text.split(',').filter(|entry| !entry.trim().is_empty()).collect();

@@ -146,7 +146,7 @@ impl Pattern {
         Self(key.into_iter().flatten().chain(value).collect())
     }
 
-    /// The text of a format that has no field, and so is the same for every record.
+    /// Returns the text of a format that has no field. Such a format prints identical text for every record.
     pub fn constant(&self) -> Option<&[u8]> {
         match self.0.as_slice() {
             [Piece::Text(text)] => Some(text),

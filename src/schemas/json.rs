@@ -8,7 +8,7 @@ use serde_json::value::RawValue;
 /// The most JSON of one record. A few bytes can stand for much: every item of an array repeats the names of
 /// its fields.
 const BYTES_MAX: usize = 8 << 20;
-/// Readers of JSON have limits too; that of `serde_json` is 128.
+/// The deepest nesting that is allowed. JSON parsers have limits too: `serde_json` stops at 128 levels.
 pub const DEPTH_MAX: usize = 64;
 /// The most bits and decimal places of a number. The time to print it grows faster than its length.
 pub const DECIMAL_MAX: u64 = 1024;

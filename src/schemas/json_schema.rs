@@ -190,7 +190,7 @@ impl Checker<'_> {
         Ok(())
     }
 
-    /// The number of choices that certainly fit. If none can fit, the error is that of the last one.
+    /// Counts the choices that certainly fit. If no choice can fit, it returns the error of the last choice.
     fn count_fitting(self, input: Input<'_>, choices: &[Value], budget: &mut Budget) -> Result<usize> {
         let fits = choices.iter().map(|choice| self.attempt(input, choice, budget));
         let mut fits = fits.collect::<Result<Vec<_>>>()?;

@@ -69,7 +69,7 @@ pub struct RegistrySettings {
     pub url: String,
     /// `USER:PASSWORD` for basic authentication. It replaces a login in the URL.
     pub login: Option<Secret>,
-    /// Trusted certificates. Without them, those of the system are trusted.
+    /// The file with the trusted CA certificates. Without it, the system's CA certificates are trusted.
     pub ca_file: Option<PathBuf>,
 }
 

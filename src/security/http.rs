@@ -1,7 +1,7 @@
 //! Fetches tokens, the public keys of their provider and the schemas of a registry, with the HTTP client that
 //! tiered storage has too.
 //!
-//! [`net`] chooses the address, and the certificates are checked as those of brokers are.
+//! [`net`] chooses the address. A server's certificate is checked in the same way as a broker's certificate.
 
 use std::error::Error;
 use std::io;

@@ -66,7 +66,7 @@ struct Target {
     group: String,
     topic: String,
     partition: Option<i32>,
-    /// As `--from`.
+    /// The position to which the group's offsets move, in the syntax of `ketcd topic consume --from`.
     to: String,
 }
 

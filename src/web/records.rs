@@ -20,7 +20,8 @@ use serde_json::value::RawValue;
 pub struct Search {
     pub topic: String,
     partition: Option<i32>,
-    /// As `--from`. Without it, or with `newest`: the newest records.
+    /// The position at which the search starts, in the syntax of `ketcd topic consume --from`. If it is
+    /// absent or `newest`, the search returns the newest records.
     from: Option<String>,
     /// Part of a key, a header or a value, in upper or lower case.
     word: Option<String>,
@@ -40,7 +41,7 @@ pub struct Search {
 
 #[derive(Debug, Serialize)]
 pub struct Found {
-    /// As `ketcd topic consume -o json` prints them, the oldest first.
+    /// The records that were found, oldest first, in the format of `ketcd topic consume -o json`.
     records: Vec<Box<RawValue>>,
     /// The offsets that this response covers, and those that are left in its direction.
     searched: u64,

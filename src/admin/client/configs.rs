@@ -52,7 +52,8 @@ impl Cluster {
             }
         }
 
-        // ketcd also changes that of a stopped broker, which may still be listed for some seconds.
+        // ketcd also changes the configuration of a stopped broker, which may still be listed for some
+        // seconds.
         let altered = configs::alter(&mut self.first, resource, changes).await;
         match (altered, not_reached) {
             (Err(refusal), Some(why)) if refusal.to_string().contains(WRONG_BROKER) => Err(why),

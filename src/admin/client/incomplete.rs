@@ -72,8 +72,9 @@ pub const fn may_pass(error: &Error) -> bool {
 }
 
 impl Cluster {
-    /// As [`Cluster::call_brokers`], for a result that may be incomplete: a broker that does not respond is
-    /// not asked again.
+    /// Sends requests to several brokers at the same time, for a result that may be incomplete. Unlike
+    /// [`Cluster::call_brokers`], it remembers a broker that does not respond, so that the broker is not
+    /// asked again.
     pub async fn poll_brokers<R: Request>(
         &mut self,
         requests: Vec<(i32, R)>,

@@ -183,8 +183,8 @@ impl Cluster {
         Ok(self.first.call(request).await?)
     }
 
-    /// As [`Cluster::ask`], for a request that may be repeated. The bootstrap broker may be down while others
-    /// are up.
+    /// Sends a request to the bootstrap broker, which may be down while other brokers are up. If it is
+    /// unreachable, the request goes to another broker, so the request must be safe to repeat.
     async fn ask_with_failover<R: Request>(&mut self, request: &R, version: i16) -> Outcome<R::Response> {
         if std::mem::take(&mut self.first_may_be_silent) && self.own.is_none() {
             // New connections are tried side by side, so a silent host does not cost the timeout again. If
@@ -201,7 +201,7 @@ impl Cluster {
         }
     }
 
-    /// As [`check`], and names the bootstrap broker.
+    /// Fails with `what` if a response has an error code. The error names the bootstrap broker.
     pub fn check(&self, what: impl Display, code: i16, message: &Option<StrBytes>) -> Outcome {
         check(what, code, message.as_deref()).map_err(|error| error.at(self.address()))
     }
@@ -245,7 +245,7 @@ impl Cluster {
         responses
     }
 
-    /// Connects at the same time to those of the brokers that have no connection. Returns the errors.
+    /// Connects at the same time to all `brokers` that have no connection yet. Returns the errors.
     async fn open_missing(&mut self, brokers: &[i32]) -> Vec<(i32, Error)> {
         let missing: Vec<i32> = brokers.iter().copied().filter(|id| !self.peers.contains_key(id)).collect();
         let opened = join_all(missing.iter().map(|id| self.open(*id))).await;

@@ -51,7 +51,9 @@ impl Cluster {
         self.by_partition(topics, responses)
     }
 
-    /// As [`Cluster::offsets`], with a result or an error for each partition, and one request to each leader.
+    /// Looks up the offset of the first record with the timestamp `at` or a later timestamp, with one request
+    /// to each partition leader. Unlike [`Cluster::offsets`], it returns an offset or an error for each
+    /// partition.
     pub async fn offsets_of(
         &mut self,
         topics: &[MetadataResponseTopic],
@@ -62,7 +64,8 @@ impl Cluster {
         self.by_partition(topics, responses)
     }
 
-    /// As [`Cluster::offsets_of`], and notes the errors as gaps.
+    /// Looks up each partition's offset for the timestamp `at` with [`Cluster::offsets_of`], and remembers
+    /// the errors as gaps in the command's result.
     pub async fn known_offsets(
         &mut self,
         topics: &[MetadataResponseTopic],
@@ -95,8 +98,9 @@ impl Cluster {
         found
     }
 
-    /// The high watermark that a fetch from `offset` returns. A new leader tells it although it may be behind
-    /// that of the old one, and refuses ListOffsets for that reason (KIP-207).
+    /// Returns the high watermark from the response to a fetch at `offset`. A new leader refuses ListOffsets
+    /// while its high watermark may be behind the old leader's (KIP-207), but it still reports the high
+    /// watermark in a fetch response.
     pub async fn high_watermark(
         &mut self,
         topic: &MetadataResponseTopic,

@@ -94,7 +94,8 @@ impl Start {
         self.resolve_available(cluster, topic, if partitions.is_empty() { &all } else { partitions }).await
     }
 
-    /// As [`Self::resolve`], for the deletion of the records before the position.
+    /// Returns the position in each of `partitions` (all, if empty), for the deletion of the records before
+    /// it.
     ///
     /// A new leader does not tell its end until its followers have caught up (KIP-207), which they never do
     /// on full disks. Its high watermark then counts as the end. That may be too low, so fewer records are
@@ -134,7 +135,8 @@ impl Start {
         Ok(positions)
     }
 
-    /// As [`Self::resolve`], but if no `partitions` are named, those without a leader are left out.
+    /// Returns the position in each of `partitions`, and fails if a named partition has no leader. If
+    /// `partitions` is empty, it returns the position in every partition that has a leader.
     pub async fn resolve_available(
         self,
         cluster: &mut Cluster,

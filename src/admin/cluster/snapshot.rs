@@ -115,8 +115,8 @@ impl ClusterSnapshot {
     }
 }
 
-/// Queries every broker, also the fenced ones. The metadata is that of a broker that has etcd, if there is
-/// one.
+/// Queries every broker, including the fenced brokers. The metadata comes from a broker that can reach etcd,
+/// if any broker can.
 pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot> {
     let mut seen = query_brokers(cluster, &[]).await?;
     if let Some(id) = seen.better_source()

@@ -148,7 +148,7 @@ const fn is_found(error: ErrorCode) -> bool {
     !matches!(error, ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
 }
 
-/// Same as [`describe`], for a group that must exist.
+/// Describes a group, and fails if the group does not exist.
 pub async fn describe_existing(cluster: &mut Cluster, name: &str) -> Outcome<Group> {
     describe(cluster, name).await?.ok_or_else(|| no_such_group(cluster, name))
 }

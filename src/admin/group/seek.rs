@@ -53,7 +53,8 @@ pub async fn apply(cluster: &mut Cluster, group: &str, is_share: bool, moves: &[
     if is_share { share::alter(cluster, group, &after).await } else { commit(cluster, group, &after).await }
 }
 
-/// As [`moves_to`], for a group that must exist and have no members.
+/// Returns how a seek to `to` would move the group's offsets, without committing them. Fails if the group
+/// does not exist or has members.
 pub async fn preview(
     cluster: &mut Cluster,
     group: &str,

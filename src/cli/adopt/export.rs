@@ -118,7 +118,8 @@ pub async fn run(args: ExportArgs) -> Outcome {
     Ok(())
 }
 
-/// The lines that all brokers need, then those of each broker. Kafka refuses a directory of another broker.
+/// Returns the properties that all brokers need, followed by each broker's own properties. They are listed by
+/// broker because Kafka refuses a log directory of another broker.
 fn properties(voters: &[i32], directories: &[(i32, &Path)]) -> String {
     let voters: Vec<String> = voters.iter().map(|id| format!("{id}@HOST:9093")).collect();
     let common =

@@ -81,7 +81,8 @@ pub async fn connect_to_delete(args: &ConnectArgs) -> Outcome<Cluster> {
     Ok(cluster)
 }
 
-/// As [`connect_to_delete`], and then asks whether to do `what`.
+/// Connects for a command that deletes, with [`connect_to_delete`], and then asks the user whether to do
+/// `what`.
 pub async fn connect_and_confirm(args: &ConnectArgs, yes: bool, what: &str) -> Outcome<Cluster> {
     // A usage error is reported before an unreachable broker.
     can_confirm(yes, what)?;

@@ -23,8 +23,8 @@ pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<Rebalan
     Err(last)
 }
 
-/// As [`read`], for a command that waits. A preview visits all logs of all brokers, so a slow one is followed
-/// by a longer pause.
+/// Reads the planned moves for a command that waits, and pauses if replicas are still moving. A preview
+/// visits all logs of all brokers, so a slow preview is followed by a longer pause.
 pub(super) async fn poll(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
     const PAUSE_FACTOR: u32 = 10;
     const PAUSE_MAX: Duration = Duration::from_secs(10);

@@ -275,7 +275,7 @@ async fn explain(args: ExplainArgs) -> Outcome {
     args.output.print(&explained, |_| explained.screen(key, &settings))
 }
 
-/// As [`shown`], for the key called `name`.
+/// Returns `text`, or `(hidden)` if the broker key or topic key called `name` holds a secret.
 fn shown_of(name: &str, text: &str) -> String {
     let key = BROKER_KEYS.get(name).or_else(|| TOPIC_KEYS.get(name));
     key.map_or_else(|| text.to_owned(), |key| shown(key, text))

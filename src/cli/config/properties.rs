@@ -12,7 +12,9 @@ use ketcd_config::{ConfigErrors, Mode};
 use super::{load_options, refuse};
 use crate::prelude::*;
 
-/// Fills in their placeholders. Those of other keys may name what only that program has.
+/// Reads the keys that `is_wanted` accepts from another program's properties file, and fills in their
+/// placeholders. The placeholders of other keys are not resolved, because they may name something that only
+/// that program has.
 pub fn read_properties(path: &Path, is_wanted: impl Fn(&str) -> bool) -> Outcome<BTreeMap<String, String>> {
     let text = read::text(path).map_err(|error| Error::cannot_read(path, &error))?;
     let mut problems = Vec::new();

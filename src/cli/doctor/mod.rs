@@ -77,7 +77,8 @@ fn fault(cause: impl ToString, key: impl Into<Option<&'static str>>, help: &str)
     with_key(Error::failure(cause.to_string()).help(help), key.into())
 }
 
-/// The same for an error from code that other commands share.
+/// Sets the place of `error` to `key`, the broker configuration key to change. An error from code that other
+/// commands share gets its key this way.
 fn with_key(error: Error, key: Option<&'static str>) -> Error {
     Error { place: key.map(str::to_owned), ..error }
 }

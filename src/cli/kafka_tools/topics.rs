@@ -160,7 +160,8 @@ async fn delete(cluster: &mut Cluster, names: &[String]) -> Outcome {
     first_error(results.iter().map(|result| check_result(result.error_code, result.error_message.as_deref())))
 }
 
-/// The cause of the error is only the broker's message, as that of an exception in Java.
+/// Fails if a response has an error code. The cause of the error is only the broker's message, like the
+/// message of an exception in Java.
 fn check_result(code: i16, message: Option<&str>) -> Outcome {
     check("the request failed", code, message).map_err(|mut error| {
         if let Some(message) = message.or_else(|| Some(ErrorCode::from_code(code)?.message())) {

@@ -40,8 +40,8 @@ pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
     })
 }
 
-/// The segments in `path`: the file itself, those of a partition's directory, or those of all partitions in a
-/// data directory, sorted by name. Fails with `help` if there is none.
+/// Returns the segment files in `path`, sorted by name. `path` may be a single file, a partition's directory,
+/// or a data directory with many partitions. Fails with `help` if there is no segment.
 fn segments(path: &Path, help: &str) -> Outcome<Vec<PathBuf>> {
     let cannot = |error| Error::cannot_read(path, &error);
     if !read::is_directory(path) {

@@ -58,7 +58,8 @@ impl EtcdArgs {
         self.endpoints.as_deref().unwrap_or("http://127.0.0.1:9292")
     }
 
-    /// Whether the user means another etcd or cluster than that of `ketcd dev` by default.
+    /// Whether the user named an etcd, a prefix or a cluster, instead of relying on the defaults, which lead
+    /// to `ketcd dev`.
     pub fn is_named(&self) -> bool {
         self.endpoints.is_some() || self.prefix.is_some() || self.cluster() != DEV_CLUSTER
     }

@@ -90,8 +90,8 @@ impl Leftovers {
     }
 }
 
-/// Gives the default topic its bounds, or removes those of an earlier run. Returns whether the topic is
-/// bounded now.
+/// Gives the default topic the settings that bound its size, or removes the bounds that an earlier run set.
+/// Returns whether the topic is bounded now.
 async fn set_bounds(cluster: &mut Cluster, args: &RunArgs, keeps_all: bool) -> Outcome<bool> {
     let resource = Resource::Topic(args.topic.clone());
     let mut present = cluster.describe_configs(&resource).await?;

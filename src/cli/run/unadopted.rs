@@ -17,8 +17,9 @@ pub fn check_log_dirs(options: &LoadOptions) -> Outcome {
     directories.iter().try_for_each(|directory| check_current(directory, options.mode))
 }
 
-/// Refuses the first start on an adoption that is outdated. Later starts only warn, because both directories
-/// have records of their own by then. So does `ketcd dev`, which may try a copy while Kafka serves again.
+/// Refuses the first start if a broker has used an old log directory since it was adopted. Later starts only
+/// warn, because both directories have records of their own by then. `ketcd dev` also only warns, because it
+/// may be trying a copy while Kafka serves again.
 pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
     let is_first_start = mode != Mode::Dev && !read::exists(&directory.join(backup::FILE_NAME));
     let accept = format!("remove {}, and start again", directory.join(ADOPTED_FILE).display());

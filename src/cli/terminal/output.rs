@@ -86,7 +86,8 @@ pub fn text(screen: &Screen) -> Outcome {
     write(screen)
 }
 
-/// As [`text`], for a broker, which must serve although stdout is full or closed.
+/// Prints lines of text on another thread and ignores errors, because a broker must serve even if stdout is
+/// full or closed.
 pub fn without_waiting(screen: Screen) {
     let _ = std::thread::Builder::new().spawn(move || text(&screen));
 }

@@ -37,7 +37,7 @@ impl Screen {
         self.0.push('\n');
     }
 
-    /// As [`Screen::push`].
+    /// Adds a line and returns the screen, so that calls can be chained.
     pub fn and(mut self, line: impl Display) -> Self {
         self.push(line);
         self

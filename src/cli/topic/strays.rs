@@ -114,7 +114,7 @@ async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     Ok(strays)
 }
 
-/// The stray logs, and those of deleted topics that can be undeleted.
+/// Returns the stray logs of all brokers, including the logs of deleted topics that can be undeleted.
 pub(super) async fn all(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     let mut strays = Vec::new();
     for broker in cluster.brokers().await? {

@@ -31,12 +31,14 @@ impl QuotaConfig {
         Duration::from_secs(u64::from(self.samples) * u64::from(self.sample_seconds))
     }
 
-    /// As [`QuotaConfig::burst`], for changes of topics.
+    /// The length of the quota window for topic changes. A client may use the quota of this time in one
+    /// burst.
     pub fn mutation_burst(&self) -> Duration {
         Duration::from_secs(u64::from(self.mutation_samples) * u64::from(self.mutation_sample_seconds))
     }
 
-    /// As [`QuotaConfig::burst`], for `leader.replication.throttled.rate`.
+    /// The length of the quota window for `leader.replication.throttled.rate`. A leader may send the bytes of
+    /// this time in one burst.
     pub fn replication_burst(&self) -> Duration {
         Duration::from_secs(u64::from(self.replication_samples) * u64::from(self.replication_sample_seconds))
     }

@@ -13,7 +13,7 @@
 //!
 //! A heading states `no effect: REASON` or `refused: REASON` if its keys do not take effect. A key has a
 //! name, a default, a type and a description. There is no `=` if Kafka's default is `null`. A broker key
-//! without a description has that of its topic key. These words can follow the type:
+//! without a description takes the description of its topic key. These words can follow the type:
 //!
 //! - `>=1`, `1..9`, `1..9|-1`: range of a number
 //! - `none|ack`: the valid texts, or the valid entries of a list; `any-case=A|B`: the same in any case;

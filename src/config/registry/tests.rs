@@ -167,7 +167,8 @@ fn every_kafka_key_has_the_same_type_default_rule_and_update_mode() {
 fn keys_outside_of_kafka_are_either_ketcds_or_retired() {
     let kafka = kafka_keys();
     let known = |scope: &str, name: &str| kafka.iter().any(|key| key.scope == scope && key.name == name);
-    // Kafka keys that are not in its broker definitions: dynamic quotas, and those of its own authorizer.
+    // These Kafka keys are not in Kafka's broker definitions, for example the dynamic quotas and the keys of
+    // Kafka's own authorizer.
     let elsewhere = [
         "leader.replication.throttled.rate",
         "follower.replication.throttled.rate",

@@ -165,7 +165,8 @@ pub(super) fn of_listener(
     ListenerSecurity { tls, principals, sasl: protocol.has_sasl().then(|| keys.sasl(problems)) }
 }
 
-/// The certificate of the admin port: that of `ssl.*` without a listener.
+/// Returns the TLS settings of the admin port, whose certificate comes from the `ssl.*` keys without a
+/// listener prefix.
 pub(super) fn of_admin_port(settings: &Settings) -> TlsSettings {
     TlsSettings { client_auth: ClientAuth::None, ..Keys { settings, listener: "" }.tls() }
 }

@@ -43,8 +43,8 @@ impl Keys<'_> {
         Some(url)
     }
 
-    /// As in Kafka, the `ssl.*` settings for the provider are options of the login module. Those of the
-    /// listener do not apply.
+    /// Returns the TLS settings for connections to the OAuth provider. As in Kafka, they are the `ssl.*`
+    /// options of the login module. The listener's `ssl.*` settings do not apply.
     fn tls_of_provider(&self, problems: &mut Vec<Problem>) -> TlsSettings {
         let mut malformed = Vec::new();
         let jaas = self.jaas(Mechanism::OauthBearer, &mut malformed);

@@ -117,7 +117,7 @@ pub(crate) fn toml_value(key: &Key, text: &str) -> String {
     }
 }
 
-/// A string of TOML in one line. Its escapes are those of JSON.
+/// Quotes `text` as a TOML string on one line. TOML accepts the escape sequences that JSON uses.
 fn quoted(text: &str) -> String {
     serde_json::Value::from(text).to_string()
 }

@@ -9,8 +9,8 @@ use ketcd_admin::client::{by_leader, no_leader};
 use ketcd_admin::prelude::*;
 use ketcd_protocol::records::BatchBuilder;
 
-/// Records written to one partition; the offsets are those of the first and last record of this run (none
-/// with acks=0).
+/// The records that this run wrote to one partition. The offsets belong to the run's first and last record,
+/// and are `None` with acks=0.
 #[derive(Debug, Clone, Serialize)]
 pub struct Written {
     pub partition: i32,

@@ -69,8 +69,8 @@ pub fn dump(path: &Path, DumpOptions { records, json }: DumpOptions, out: &mut S
     }
 }
 
-/// Prints the records of a segment that are outside of transactions, or committed. Fails at its end if it
-/// cannot tell that of a batch.
+/// Prints the records of a segment that are outside of transactions, or committed. If it cannot tell whether
+/// a batch was committed, it goes on and fails at the end of the segment.
 pub fn dump_committed(path: &Path, markers: &Markers, json: bool, out: &mut Stdout) -> Outcome {
     let mut outcome = Ok(());
     for_each_batch(path, |placed| {

@@ -1,7 +1,7 @@
 //! The files that Confluent's serializers import without registering them, beside `google/protobuf`, which
 //! the compiler has.
 //!
-//! The names and numbers of `google/type` are those of Google's googleapis (Apache License 2.0).
+//! The names and numbers of `google/type` come from Google's googleapis (Apache License 2.0).
 
 /// The text of a file. An unknown file is empty, so it is an error only if a field needs one of its types.
 pub fn source(name: &str) -> String {

@@ -167,7 +167,7 @@ fn is_same_address(one: &str, other: &str) -> bool {
     one.contains(':') && address(one).is_some_and(|one| address(other) == Some(one))
 }
 
-/// Finds the ACLs of one client among those of a resource, which may name thousands of principals.
+/// Finds one client's ACLs among the ACLs of a resource, which may name thousands of principals.
 struct EntrySearch<'a> {
     host: &'a str,
     /// The smallest possible entries of the client's principal, and of all principals.

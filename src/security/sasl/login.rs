@@ -96,7 +96,7 @@ impl Login {
         self.client.load().is_some()
     }
 
-    /// Whether the client may send requests other than those of an authentication.
+    /// Whether the client may send requests that are not part of an authentication.
     pub fn admits_requests(&self, now: impl FnOnce() -> Duration) -> bool {
         self.client.load().as_ref().is_some_and(|client| client.expires.is_none_or(|end| now() < end))
     }

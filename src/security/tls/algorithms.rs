@@ -25,8 +25,8 @@ const NAMES: &[(&str, &str)] = &[
     ("1.3.101.113", "Ed448"),
 ];
 
-/// The name for the content of an `AlgorithmIdentifier`: that of its curve if it has one. An unknown
-/// algorithm has its number.
+/// Returns a name for the content of an `AlgorithmIdentifier`: the curve's name if it has a curve, and
+/// otherwise the algorithm's name. An unknown algorithm is named by its object identifier.
 pub fn name(identifier: &[u8]) -> String {
     let oid = SliceReader::new(identifier).and_then(|mut reader| {
         let algorithm: ObjectIdentifier = reader.decode()?;

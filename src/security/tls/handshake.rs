@@ -8,7 +8,8 @@ use rustls::pki_types::ServerName;
 use rustls::server::NoServerSessionStorage;
 use rustls::{CertificateError, ClientConfig, ClientConnection, Connection, ServerConfig, ServerConnection};
 
-/// TLS 1.2 needs two round trips, and so does TLS 1.3 if the server asks for another key share.
+/// The most round trips that a handshake may take. TLS 1.2 needs two. TLS 1.3 also needs two if the server
+/// asks for another key share.
 const ROUND_TRIPS: usize = 3;
 
 /// Why a handshake failed.
@@ -66,7 +67,8 @@ pub fn server_name(host: &str) -> Result<ServerName<'static>, rustls::Error> {
 
 /// Connects a client to a server that it knows as `host`.
 pub fn attempt(server: &ServerConfig, client: &ClientConfig, host: &str) -> Result<(), HandshakeFailure> {
-    // A resumed session would check no certificate, and a stored one would displace that of a real client.
+    // A resumed session would check no certificate, and a stored session would displace a real client's
+    // session.
     let mut server = server.clone();
     let mut client = client.clone();
     server.session_storage = Arc::new(NoServerSessionStorage {});

@@ -46,8 +46,8 @@ impl Identity {
     }
 }
 
-/// Java writes an EC key without its public key, which ring needs. This adds that of the certificate, and
-/// ring checks that both match.
+/// Adds the certificate's public key to an EC private key. Java writes an EC key without its public key,
+/// which ring needs. ring checks that the two keys match.
 fn with_public_key(
     key: &PrivateKeyDer<'_>,
     certificate: &CertificateDer<'_>,

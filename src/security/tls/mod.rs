@@ -65,7 +65,8 @@ pub struct Passwords {
 pub struct TlsSettings {
     /// Private key and certificate chain. A server needs them.
     pub identity: Option<Pem>,
-    /// Trusted certificates, and revocation lists. A client without them trusts those of the system.
+    /// The trusted certificates and the revocation lists. A client without them trusts the system's CA
+    /// certificates.
     pub trust: Option<Pem>,
     pub passwords: Passwords,
     /// Whether clients need a certificate.

@@ -38,7 +38,7 @@ struct Rewritten {
     certificate: CertificateDer<'static>,
     /// The `TBSCertificate` of the copy.
     body: Vec<u8>,
-    /// That of the original.
+    /// The `TBSCertificate` of the original certificate, which is what the issuer signed.
     signed_body: Vec<u8>,
 }
 

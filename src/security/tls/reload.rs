@@ -88,7 +88,8 @@ impl<S: Side> Tls<S> {
         self.reload_if(now_ms, |_| Ok(()))
     }
 
-    /// As [`Tls::reload`], but new settings must also pass `check`.
+    /// Reads the files again and returns whether they changed. The new settings take effect only if they pass
+    /// `check` as well as the checks of [`Tls::reload`].
     pub fn reload_if(
         &self,
         now_ms: Millis,

@@ -195,7 +195,8 @@ fn print_waits(restored: &ClusterImage) {
 
 fn is_restored_as_it_is(key: &Key) -> bool {
     match key {
-        // The brokers that etcd knows stay, and so do the newer owners of `ketcd apply`.
+        // A restore keeps the brokers that etcd knows, and the newer owners of the objects that `ketcd apply`
+        // manages.
         Key::BrokerMeta(_) | Key::Config(ConfigEntity::Applied(_)) => false,
         // The flags decide about the store, and restored offsets apply only where their log is lost.
         Key::Config(entity) => {

@@ -13,9 +13,9 @@ pub const FOLDER: &str = "tiered-store";
 /// What has a meaning in a URL or in the value of a setting.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b'$').add(b'{');
 
-/// Adds the store's settings to those of `--set`, unless the user has chosen others. A folder of an earlier
-/// start is used also without the flag, because it has the only copy of some records. Without `--data`, the
-/// folder is in the first log directory.
+/// Adds the object store's settings to the `--set` arguments, unless the user has chosen other values. A
+/// store folder from an earlier start is used even without `--tiered`, because it has the only copy of some
+/// records. Without `--data`, the folder is in the first log directory.
 pub fn add_settings(args: &mut DevArgs) -> Outcome {
     let (settings, _) = config::inspect(&args.load_options());
     let data = args.data.clone().or_else(|| config::log_dirs(&settings).into_iter().next());

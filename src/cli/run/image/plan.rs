@@ -1,4 +1,4 @@
-//! Decides what a container of the image `kafka` runs. Pure.
+//! Decides what a container of the image `kafka` runs. This module does no I/O.
 
 use ketcd_admin::{Error, ErrorKind, Outcome};
 use ketcd_client::reports::{Message, Problem, ProblemKind};

@@ -19,7 +19,7 @@ pub struct Leaderless {
 }
 
 impl Leaderless {
-    /// Those of the `wanted` partitions that have no position.
+    /// Tracks the `wanted` partitions that have no entry in `positions`.
     pub fn new(from: Start, wanted: &[i32], positions: &BTreeMap<i32, Position>) -> Self {
         let partitions = wanted.iter().copied().filter(|partition| !positions.contains_key(partition));
         Self { from, partitions: partitions.collect(), next_lookup: Duration::ZERO }

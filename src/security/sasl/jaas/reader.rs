@@ -1,4 +1,4 @@
-//! The syntax of JAAS, whose words, quotes and comments are those of `java.io.StreamTokenizer`.
+//! Reads the syntax of JAAS. Words, quotes and comments follow the rules of `java.io.StreamTokenizer`.
 
 use std::collections::BTreeMap;
 

@@ -30,7 +30,7 @@ impl Authority {
         self.identity_until(name, 4096)
     }
 
-    /// As [`Authority::identity`], valid until the end of `year`.
+    /// Returns a key and a certificate for `name`. The certificate is valid until the end of `year`.
     fn identity_until(&self, name: &str, year: i32) -> String {
         self.identity_with(name, |params| params.not_after = date_time_ymd(year, 12, 31))
     }

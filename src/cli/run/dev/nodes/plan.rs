@@ -1,4 +1,5 @@
-//! Plans `ketcd dev --nodes N`: ports, directories and configuration of each node. Pure.
+//! Plans the ports, directories and configuration of each node of `ketcd dev --nodes N`. This module does no
+//! I/O.
 
 use std::fmt::Write as _;
 use std::path::{Path, PathBuf};
