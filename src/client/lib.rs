@@ -164,7 +164,8 @@ impl BrokerConn {
         Self::connect_as(&ClientSecurity::default(), address, client_id, timeout).await
     }
 
-    /// As [`BrokerConn::connect`], with TLS and SASL if `security` has them.
+    /// Connects to `address` and requests the supported versions, with TLS and SASL if `security` configures
+    /// them. [`BrokerConn::connect`] describes `address` and `timeout`.
     pub fn connect_as<'a>(
         security: &'a ClientSecurity,
         address: &'a str,
@@ -176,8 +177,8 @@ impl BrokerConn {
         })
     }
 
-    /// As [`BrokerConn::connect_as`], for a caller that needs to know whether the port refuses: see
-    /// [`net::probe`].
+    /// Connects to a broker for a caller that needs to know whether the port refuses connections. It differs
+    /// from [`BrokerConn::connect_as`] only in opening the socket with [`net::probe`].
     pub fn probe<'a>(
         security: &'a ClientSecurity,
         address: &'a str,
@@ -197,8 +198,9 @@ impl BrokerConn {
         Ok(self)
     }
 
-    /// As [`BrokerConn::connect_as`], but without ApiVersions and without SASL: [`BrokerConn::call`] then
-    /// fails, [`BrokerConn::call_at`] works.
+    /// Connects to `address`, with TLS if `security` configures it, but sends no ApiVersions request and does
+    /// not authenticate with SASL. On such a connection [`BrokerConn::call`] fails, but
+    /// [`BrokerConn::call_at`] works.
     pub async fn connect_bare(
         security: &ClientSecurity,
         address: &str,
@@ -231,8 +233,9 @@ impl BrokerConn {
         })
     }
 
-    /// As [`BrokerConn::connect_bare`], over a connection that is already open. `address` names the broker in
-    /// error messages.
+    /// Wraps a connection that is already open. It sends no ApiVersions request and does not authenticate, so
+    /// [`BrokerConn::call`] fails, but [`BrokerConn::call_at`] works. `address` names the broker in error
+    /// messages.
     pub fn over(
         transport: Box<dyn Transport>,
         address: Arc<str>,
@@ -315,7 +318,7 @@ impl BrokerConn {
         self.call_within(request, version, self.timeout).await
     }
 
-    /// As [`BrokerConn::call_at`], waiting at most `timeout`.
+    /// Sends a request in `version`, and waits at most `timeout` for its response.
     pub async fn call_within<R: Request>(
         &mut self,
         request: &R,
@@ -326,7 +329,8 @@ impl BrokerConn {
         self.request(request, version, timeout).await
     }
 
-    /// As [`BrokerConn::call_within`], for requests that need no authentication.
+    /// Sends a request in `version` without first reauthenticating, and waits at most `timeout` for its
+    /// response. This is for requests that need no authentication.
     async fn request<R: Request>(
         &mut self,
         request: &R,

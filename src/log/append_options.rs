@@ -12,8 +12,8 @@ pub enum Origin {
     Coordinator,
     /// A transaction coordinator, which ends a transaction in this partition.
     Marker {
-        /// The epoch of the marker is higher than that of its transaction (KIP-890). An open transaction with
-        /// the epoch of the marker is then a later one.
+        /// Whether the marker has a higher producer epoch than its transaction (KIP-890). If so, an open
+        /// transaction with the marker's epoch is a later transaction.
         has_new_epoch: bool,
     },
 }

@@ -1,5 +1,5 @@
 //! Decides how the logs in existing directories become the replicas of a cluster: which brokers have each
-//! partition, and which of them are in sync. Pure.
+//! partition, and which of them are in sync. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

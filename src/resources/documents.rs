@@ -44,7 +44,7 @@ pub struct TopicSpec {
 #[derive(Debug, Default, Serialize, Deserialize)]
 #[serde(rename_all = "camelCase")]
 pub struct UserSpec {
-    /// As [`TopicSpec::topic_name`].
+    /// The user's name, for a name that Kubernetes does not allow in `metadata.name`.
     pub user_name: Option<String>,
     pub authentication: Option<Authentication>,
     pub authorization: Option<Authorization>,

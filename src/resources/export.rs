@@ -1,4 +1,4 @@
-//! Writes what a cluster has as documents. Pure. Passwords cannot be read from a cluster.
+//! Writes what a cluster has as documents. This module does no I/O. Passwords cannot be read from a cluster.
 
 use std::collections::BTreeMap;
 

@@ -94,7 +94,7 @@ pub fn annotations(document: &Value) -> Result<Annotations, String> {
     })
 }
 
-/// Whether the document has no other annotations than those of [`Annotations`].
+/// Whether every annotation of the document is an annotation that [`Annotations`] reads.
 pub fn reads_all_annotations(document: &Value) -> bool {
     let annotations = document.pointer("/metadata/annotations").and_then(Value::as_object);
     annotations.into_iter().flatten().all(|(key, _)| [MANAGED, PAUSE].contains(&key.as_str()))

@@ -1,4 +1,4 @@
-//! Compares the files with a cluster. Pure.
+//! Compares the files with a cluster. This module does no I/O.
 //!
 //! A list that the files have is complete: a topic's `config`, a user's `acls` and `quotas` lose what it
 //! lacks. Everything else that the files do not mention stays, unless it is pruned: see

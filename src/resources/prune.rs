@@ -1,4 +1,4 @@
-//! Adds to a plan what `--prune` deletes. Pure.
+//! Adds to a plan what `--prune` deletes. This module does no I/O.
 
 use std::collections::BTreeMap;
 

@@ -1,4 +1,4 @@
-//! The notes and warnings that depend on the whole plan. Pure.
+//! The notes and warnings that depend on the whole plan. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

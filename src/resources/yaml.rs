@@ -25,7 +25,8 @@ pub struct Duplicate {
     pub value: Value,
 }
 
-/// The documents in a text. Those of a `List`, as `kubectl get` prints it, count one by one.
+/// Returns the documents in a text. Each item of a `List`, as `kubectl get` prints it, counts as a separate
+/// document.
 pub fn split(text: &str) -> Result<Vec<Parsed>, String> {
     let options = serde_saphyr::options! {
         budget: serde_saphyr::budget! {

@@ -84,7 +84,7 @@ pub fn generation_of(name: &str) -> Option<u32> {
     name.rsplit_once('/')?.1.split_once('-')?.0.parse().ok()
 }
 
-/// The names of the backups below `folder`. Those of one folder begin with the newest.
+/// Returns the names of the backups below `folder`. The backups of each folder are listed newest first.
 pub async fn list(bucket: &impl Bucket, folder: &str) -> TierResult<Vec<String>> {
     Ok(bucket.list(folder).await?.into_keys().rev().filter(|name| generation_of(name).is_some()).collect())
 }

@@ -1,4 +1,5 @@
-//! What the leader of a tiered partition copies, evicts from its disk, and deletes. Pure.
+//! Decides what the leader of a tiered partition copies, evicts from its disk, and deletes. This module does
+//! no I/O.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -39,7 +40,8 @@ impl Arrivals {
         if (earliest..=now).contains(&timestamp) { timestamp } else { earliest }
     }
 
-    /// The `uncopied` segments begin at `start`. Records after those of the last update have arrived `now`.
+    /// Notes when the records of the `uncopied` segments, which begin at `start`, were first seen. Records
+    /// that the last update did not cover count as having arrived `now`.
     pub fn update(&mut self, mut start: Offset, uncopied: &[SegmentSummary], now: Millis) {
         let earlier = std::mem::take(&mut self.first_seen_ms);
         for segment in uncopied {

@@ -26,7 +26,8 @@ pub struct Block {
     pub position: u64,
     pub size_bytes: usize,
     pub largest_timestamp: Millis,
-    /// Unlike those of the batches, it also covers their offsets, lengths and epochs.
+    /// The checksum of the block. Unlike the checksums in the batches, it also covers the batches' offsets,
+    /// lengths and epochs.
     pub crc32c: u32,
 }
 

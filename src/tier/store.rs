@@ -104,7 +104,7 @@ pub struct Store {
     calls: Semaphore,
     owner: Mutex<Owner>,
     checksums: Mutex<Checksums>,
-    /// Those of the last connection.
+    /// The warnings from the last connection to the store.
     warnings: Mutex<Vec<SetupWarning>>,
     /// Set when the marker is missing. Whatever was written before may be missing too.
     pub was_wrong: AtomicBool,

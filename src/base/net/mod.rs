@@ -78,8 +78,8 @@ pub async fn connect(address: &str, timeout: Duration) -> Result<Connection, Con
     connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::Fail).await
 }
 
-/// As [`connect`], for a caller that needs to know whether the port refuses: it waits for a slow look-up if
-/// remembered addresses fail.
+/// Connects to `host:port` for a caller that needs to know whether the port refuses connections. Unlike
+/// [`connect`], it waits for a slow DNS look-up if the remembered addresses fail.
 pub async fn probe(address: &str, timeout: Duration) -> Result<Connection, ConnectError> {
     connect_with(&DNS_CACHE, address, timeout, OnRememberedFailure::AwaitLookUp).await
 }

@@ -1,5 +1,5 @@
-//! Metrics of rare events, each declared once. All threads share them; those of every request are in
-//! `counters`.
+//! Metrics of rare events, each declared once. All threads share them. The metrics that every request updates
+//! are in `counters`.
 
 use std::sync::atomic::{AtomicU64, Ordering};
 

@@ -20,7 +20,7 @@ pub fn kafka_name(help: &str) -> Option<String> {
     Some(format!("kafka_{domain}_{kind}_{attribute}").replace('-', "_").to_ascii_lowercase())
 }
 
-/// Converts a label name of ketcd to that of the metric `name`.
+/// Returns the name that ketcd's label `label` has in the Kafka metric `name`.
 pub fn kafka_label<'a>(name: &str, label: &'a str) -> &'a str {
     if label == "group" && name.starts_with("kafka_consumergroup") { "consumergroup" } else { label }
 }

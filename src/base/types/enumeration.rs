@@ -1,7 +1,7 @@
 //! Enumerations whose values have a number or a name in Kafka's protocol, in files or in metrics.
 
-/// Declares an enumeration, and how to get from its values to their codes and names and back. A code is the
-/// discriminant. Without a name after `=>`, a value has that of its variant.
+/// Declares an enumeration, with conversions from its values to their codes and names and back. A code is the
+/// discriminant. A value without a name after `=>` is named after its variant.
 #[macro_export]
 macro_rules! enumeration {
     (@name $variant:ident) => { stringify!($variant) };

@@ -170,7 +170,8 @@ impl HeldMemory {
         Poll::Ready(())
     }
 
-    /// As [`HeldMemory::poll_grow`], but blocks the thread while it waits.
+    /// Takes `step` more bytes, and blocks the thread until they can be taken. `rest` is all that the holder
+    /// may still need, including `step`, and is at most [`MemoryBudget::largest_bytes`].
     pub fn grow_blocking(&mut self, step: usize, rest: usize) {
         pollster::block_on(poll_fn(|cx| self.poll_grow(cx, step, rest, true)));
     }

@@ -6,10 +6,10 @@
 //! (`set_mutation()`); a real process with `seeded-bugs` reads its name from `KETCD_SEEDED_BUG`.
 //!
 //! Every mutation has its switch in the broker's code, and the simulation in `src/sim` must find each, except
-//! those of restores that only `tests/system/cluster/operators` can find. But the simulation has models in
-//! the place of partitions, logs, the session and the watch. A mutation with a second switch in such a model
-//! may be found there alone, so a unit test must also disable the broker's own guard (`guarded`).
-//! `tests/tidy/rules.rs` checks this.
+//! the mutations of restores that only `tests/system/cluster/operators` can find. But the simulation has
+//! models in the place of partitions, logs, the session and the watch. A mutation with a second switch in
+//! such a model may be found there alone, so a unit test must also disable the broker's own guard
+//! (`guarded`). `tests/tidy/rules.rs` checks this.
 
 /// The mutations, by rule.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -40,7 +40,7 @@ pub enum Mutation {
     E13NotRaised,
     /// After a restore, the ISR of the backup decides who may lead.
     E13OldIsr,
-    /// Of the changes that a restored etcd has lost, only those of partitions are noticed.
+    /// When a restored etcd has lost changes, only the lost changes of partitions are noticed.
     E15OnlyEpochs,
     /// Restored values that delete records or open access apply without an operator's consent.
     E16NotHeld,

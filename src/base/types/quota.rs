@@ -107,7 +107,8 @@ impl QuotaEntity {
         ]
     }
 
-    /// As [`QuotaEntity::of_client`], for new connections from an address.
+    /// Returns the quota entities for new connections from the address `ip`. The first entity that has a
+    /// quota applies.
     pub fn of_address(ip: &str) -> [Self; 2] {
         [QuotaName::Is(ip.to_owned()), QuotaName::Default]
             .map(|name| Self { ip: Some(name), ..Self::default() })

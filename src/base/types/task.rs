@@ -28,7 +28,7 @@ pub fn spawn_on(runtime: &Handle, task: impl Future<Output = ()> + Send + 'stati
     boxed(runtime, Box::pin(task))
 }
 
-/// As [`spawn`], and `tracker` waits for the task.
+/// Runs `task` on the current runtime, and registers it with `tracker`, which can then wait for its end.
 pub fn spawn_tracked(
     tracker: &TaskTracker,
     task: impl Future<Output = ()> + Send + 'static,
@@ -39,7 +39,7 @@ pub fn spawn_tracked(
     boxed(tracker, Box::pin(task))
 }
 
-/// As [`spawn_on`], for a task that has a result.
+/// Runs `task` on `runtime`, and returns a handle for awaiting its result.
 pub fn run_on<T: Send + 'static>(
     runtime: &Handle,
     task: impl Future<Output = T> + Send + 'static,

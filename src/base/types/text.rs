@@ -36,7 +36,8 @@ pub fn printable(text: &str) -> Cow<'_, str> {
     escaped(text, |letter| Some(letter.escape_debug().to_string()))
 }
 
-/// As [`printable`], with `\xHH` for bytes that are not UTF-8.
+/// Returns `bytes` as text for one line of a terminal or a log. Valid UTF-8 is escaped by [`printable`], and
+/// every other byte is written as `\xHH`.
 pub fn printable_bytes(bytes: &[u8]) -> String {
     let chunk = |chunk: std::str::Utf8Chunk<'_>| {
         format!("{}{}", printable(chunk.valid()), chunk.invalid().escape_ascii())

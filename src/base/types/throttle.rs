@@ -24,8 +24,9 @@ impl Throttle {
         }
     }
 
-    /// As [`Throttle::add`] for Kafka's quotas: what the rate allows within `burst` may be used without a
-    /// pause. `burst` is also the longest pause: what would need a longer one does not count.
+    /// Counts `amount` against a Kafka quota at the time `now`, and returns how long to pause. What the rate
+    /// `per_second` allows within `burst` may be used without a pause. `burst` is also the longest pause, so
+    /// an excess that would need a longer pause is not counted.
     pub fn add_with_burst(
         &mut self,
         amount: f64,
@@ -67,7 +68,8 @@ impl SharedThrottle {
         self.0.lock().bytes_per_second = bytes_per_second;
     }
 
-    /// Counts `bytes` as [`Throttle::add`] does, or with a `burst` as [`Throttle::add_with_burst`].
+    /// Counts `bytes` at the time `now`, and returns how long to pause to keep to the rate. With a `burst`,
+    /// what the rate allows within that time needs no pause (see [`Throttle::add_with_burst`]).
     pub fn add(&self, bytes: usize, burst: Option<Duration>, now: Duration) -> Duration {
         let RatedThrottle { bytes_per_second, throttle } = &mut *self.0.lock();
         match burst {

@@ -132,7 +132,8 @@ pub async fn describe(
     described.into_iter().map(|(name, values)| Ok((name, values?))).collect()
 }
 
-/// As [`describe`], with a result or an error for each resource.
+/// Returns the values of `keys`, or of all keys, by the name of each resource. A resource that the broker
+/// cannot describe gets its own error, and does not fail the whole call.
 pub async fn describe_each(
     peer: &mut BrokerConn,
     resources: &[Resource],
@@ -166,7 +167,7 @@ pub async fn describe_each(
     Ok(described)
 }
 
-/// As [`describe`], for one resource.
+/// Returns the sorted values of `keys`, or of all keys, in the configuration of one resource.
 pub async fn describe_one(
     peer: &mut BrokerConn,
     resource: &Resource,
@@ -198,7 +199,8 @@ pub async fn validate<'a>(
     send(peer, vec![(resource, resource.change(changes))], true).await
 }
 
-/// As [`alter`], for many resources in few requests. After an error, some of them may be changed.
+/// Changes the configurations of many resources in few requests. `None` removes a value. After an error, some
+/// of the resources may already be changed.
 pub async fn alter_many(
     peer: &mut BrokerConn,
     changes: &[(Resource, BTreeMap<String, Option<String>>)],

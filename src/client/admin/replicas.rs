@@ -137,7 +137,8 @@ pub fn place(
     place_keeping_healthy(current, brokers, factor, &Unhealthy::default())
 }
 
-/// As [`place`]. If a partition gets fewer replicas, it loses its `unhealthy` ones first.
+/// Returns the new replicas of each partition, by the rules of [`place`]. A partition that gets fewer
+/// replicas loses its `unhealthy` replicas first.
 pub fn place_keeping_healthy(
     current: &BTreeMap<i32, Vec<i32>>,
     brokers: &[Candidate],

@@ -103,8 +103,8 @@ pub const RESTORED_LOGS: Report<Vec<Option<RestoredLogs>>> = Report::new("ketcd.
 pub const RESTORED_REPLICAS: Report<Vec<RestoredLog>> = Report::new("ketcd.restored");
 /// The response to the [`LinkProbe`] in the argument. Earlier versions lack this entry.
 pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
-/// The argument is an array of topic ids with partition indexes. Those of their logs that can be compared
-/// now. Earlier versions lack this entry.
+/// The logs that can be compared now, among the partitions in the argument. The argument is an array of topic
+/// ids with partition indexes. Earlier versions lack this entry.
 pub const LOGS: Report<Vec<RestoredLog>> = Report::new("ketcd.logs.");
 /// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open. Earlier versions
 /// lack this entry.
@@ -306,10 +306,10 @@ pub struct DeletedTopic {
 pub struct KeptLogs {
     /// Brokers that may have records which no other running broker has.
     pub needed: Vec<BrokerId>,
-    /// Those of them that are offline or unregistered, or have a directory that is offline.
+    /// The brokers in `needed` that are offline or unregistered, or have a directory that is offline.
     pub missing: Vec<BrokerId>,
-    /// Those of `missing` that are not running. Earlier versions cannot undelete a topic without them, and
-    /// list none.
+    /// The brokers in `missing` that are not running. Earlier versions cannot undelete a topic without these
+    /// brokers, and leave this list empty.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline: Vec<BrokerId>,
     /// Running brokers that have not set their logs aside yet. Until they have, `needed` and `missing` may

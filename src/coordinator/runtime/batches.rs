@@ -37,7 +37,7 @@ pub(super) fn encode<S: Shard>(
     let empty = || {
         let builder = BatchBuilder::new().codec(codec, None);
         match result.transaction {
-            // As `CoordinatorRuntime`: the sequence is always 0.
+            // The sequence is always 0, as it is in Kafka's `CoordinatorRuntime`.
             Some(TransactionPart::Records(producer)) => builder
                 .producer(producer.id.get(), producer.epoch.get(), 0)
                 .attributes(ATTRIBUTE_TRANSACTIONAL),

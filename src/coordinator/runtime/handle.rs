@@ -89,7 +89,9 @@ impl<S: Shard> Coordinator<S> {
         self.ask_partition(self.partition_of(key), question)
     }
 
-    /// As [`Coordinator::ask`], for a request that is addressed to a partition of the topic instead of a key.
+    /// Sends a request to the shard of the partition `index` of the internal topic. This is for a request
+    /// that names a partition instead of a key. [`Coordinator::ask`] describes the order of requests and the
+    /// errors.
     pub fn ask_partition<A: IntoCommand<S>>(
         &self,
         index: i32,
@@ -149,8 +151,8 @@ impl<S: Shard> Coordinator<S> {
         self.shards.load().keys().copied().collect()
     }
 
-    /// As [`Coordinator::inspect`], for one partition. Also returns the leader epoch of its shard; `None` if
-    /// that is not loaded.
+    /// Calls `inspect` with the shard of the partition `index`, under the shard's lock, so `inspect` must be
+    /// short. Returns the leader epoch of the shard with the result, or `None` if the shard is not loaded.
     pub fn inspect_partition<T>(
         &self,
         index: i32,

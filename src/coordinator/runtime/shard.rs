@@ -161,8 +161,8 @@ pub trait IntoCommand<S: Shard>: 'static {
 }
 
 /// Implements [`IntoCommand`] for the requests of a shard. The enums `Command` and `Response` must be in
-/// scope and have the same variant for a request. That of `Command` contains the request, or the field that
-/// is named.
+/// scope and have the same variant for a request. The variant of `Command` contains the request, or the field
+/// that is named.
 macro_rules! ask {
     ($shard:ty: $($request:ty => $variant:ident $(. $field:tt)? -> $response:ty;)*) => {$(
         impl $crate::runtime::IntoCommand<$shard> for $request {

@@ -36,7 +36,7 @@ pub struct WriteMarkers {
     pub coordinator_epoch: LeaderEpoch,
     /// Commit instead of abort.
     pub commits: bool,
-    /// The epoch is higher than that of the transaction (KIP-890).
+    /// Whether the markers have a higher producer epoch than the transaction (KIP-890).
     pub has_new_epoch: bool,
     pub partitions: Partitions,
 }

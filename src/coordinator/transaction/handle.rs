@@ -19,7 +19,7 @@ pub type TransactionCoordinator = Coordinator<TransactionShard>;
 
 impl From<&TransactionConfig> for RuntimeOptions {
     fn from(config: &TransactionConfig) -> Self {
-        // As `TransactionStateManager.transactionStateTopicConfigs`.
+        // Kafka sets these configurations in `TransactionStateManager.transactionStateTopicConfigs`.
         let configs = vec![
             ("cleanup.policy", "compact".to_owned()),
             ("compression.type", "uncompressed".to_owned()),

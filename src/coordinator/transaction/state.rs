@@ -38,7 +38,7 @@ enumeration! {
 /// The state of one transactional id, as in its record.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Transaction {
-    /// The producer; while a transaction ends, its epoch is that of the markers.
+    /// The producer's id and epoch. While a transaction ends, this is the epoch that its markers carry.
     pub producer: Producer,
     /// What the same producer instance had before. It repeats a request with that if the response was lost
     /// (KIP-360, KIP-890). `None` if another instance has started, or if the last transaction ended without a
@@ -162,7 +162,8 @@ impl Transaction {
 
     /// Checks that the ongoing transaction has these partitions.
     ///
-    /// Errors: those of [`Transaction::add`]; TRANSACTION_ABORTABLE if one is missing.
+    /// Errors: INVALID_PRODUCER_ID_MAPPING, PRODUCER_FENCED; TRANSACTION_ABORTABLE if no transaction is
+    /// ongoing or it lacks one of the partitions.
     pub fn verify(&self, producer: Producer, partitions: &Partitions) -> Result<(), TxnError> {
         self.check(producer)?;
         if self.is_ending() {

@@ -287,7 +287,7 @@ fn epoch_from(world: &mut World, producer: Producer, end: Option<(bool, bool)>) 
     }
 }
 
-/// The answers were compared with those of Apache Kafka 4.3.1, which has no failover in between.
+/// The answers were compared with the answers of Apache Kafka 4.3.1, which has no failover in between.
 #[test]
 fn producer_that_lost_an_answer_continues_from_every_state() {
     const FENCED: Outcome = Err(ErrorCode::ProducerFenced);

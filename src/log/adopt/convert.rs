@@ -1,6 +1,6 @@
 //! Finds the segments that have messages of the formats 0 and 1, and converts them batch for batch.
 //!
-//! Such messages have no leader epoch, and replicas need one to compare their logs. They get that of the
+//! Such messages have no leader epoch, and replicas need one to compare their logs. They get the epoch of the
 //! batch before them, or 0.
 
 use std::io;
@@ -67,7 +67,7 @@ fn last_indexed(log: &Path, base: i64) -> io::Result<u64> {
 /// How one segment is converted. The result depends only on this and the file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(super) struct Conversion {
-    /// From the base offset of the segment to that of the next one.
+    /// The offsets from the base offset of this segment to the base offset of the next segment.
     pub offsets: Range<i64>,
     pub epoch_before: LeaderEpoch,
     /// Whether the broker was killed while it wrote this segment.

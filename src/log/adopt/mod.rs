@@ -2,7 +2,7 @@
 //! directories stay unchanged: both use the same segments, through reflinks or hard links
 //! ([`ketcd_base::sys::volume::hard_links`]).
 //!
-//! The new directory looks like that of a broker that was stopped cleanly, so its first start opens no log.
+//! The new directory looks as if its broker was stopped cleanly, so the broker's first start opens no log.
 //! Each log continues in a new segment. Segments with the message formats 0 and 1 are converted into new
 //! files.
 

@@ -24,11 +24,11 @@ pub(crate) const SYNC_THREADS: usize = 32;
 pub(crate) enum Work {
     /// Changes of a log, in order: appends that need the disk, and opening.
     Append,
-    /// The same for changes that sync or remove files. A hand-over truncates hundreds of logs at once, and
-    /// appends must not wait for that.
+    /// Changes of a log that sync or remove files, in order. A hand-over truncates hundreds of logs at once,
+    /// and appends must not wait for that.
     Rewrite,
-    /// The same for a log that is not recovered yet. A recovery may take minutes: recovered logs do not wait
-    /// for it.
+    /// Changes of a log that is not recovered yet, in order. A recovery may take minutes, and recovered logs
+    /// do not wait for it.
     Recover,
     /// Extending files ahead of time.
     Extend,

@@ -1,10 +1,10 @@
 //! The newest offset of every key in the dirty part of a log (Kafka's `SkimpyOffsetMap`).
 //!
 //! The map stores 128 bits of a keyed hash instead of the keys. Two different keys in one cleaning have the
-//! same hash with a probability below n² / 2^129: 2^-84 for five million keys, far below that of an
-//! undetected disk error. Kafka uses MD5, for which an attacker can create two keys that collide. This hash
-//! is SipHash twice, each with 16 secret random bytes that are new for every map, so that collisions cannot
-//! be created on purpose.
+//! same hash with a probability below n² / 2^129: 2^-84 for five million keys, far below the probability of
+//! an undetected disk error. Kafka uses MD5, for which an attacker can create two keys that collide. This
+//! hash is SipHash twice, each with 16 secret random bytes that are new for every map, so that collisions
+//! cannot be created on purpose.
 
 use std::collections::hash_map::DefaultHasher;
 use std::hash::Hasher;

@@ -105,9 +105,9 @@ pub(crate) struct HousekeepingState {
     /// Next write of the high watermarks, on [`ketcd_base::types::Clock::elapsed`]. Checked once per round:
     /// at most a second late.
     next_high_watermarks: Duration,
-    /// The same for the recovery points.
+    /// When the recovery points are next written, on [`ketcd_base::types::Clock::elapsed`].
     next_recovery_points: Duration,
-    /// The same for [`Segment::expire_checks`].
+    /// When [`Segment::expire_checks`] is next called, on [`ketcd_base::types::Clock::elapsed`].
     next_check_expiry: Duration,
     point_syncs: SingleJob,
     /// Logs with open files, or with offsets that a checkpoint lacks. A round costs nothing for the others.

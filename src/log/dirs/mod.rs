@@ -494,8 +494,9 @@ impl LogDirs {
         self.describe(move || here.directories())
     }
 
-    /// As [`LogDirs::on_storage_thread`], but does not wait for removals while a disk is slow: they may hang.
-    /// `read` must not use that disk.
+    /// Runs `read` on a storage thread, and returns the default value if it panics. Normally removals wait
+    /// meanwhile, so that `read` finds a log that is being renamed. While a disk is slow, removals may hang,
+    /// so `read` does not wait for them. `read` must not use the slow disk.
     pub fn describe<T: Default + Send + 'static>(
         &self,
         read: impl FnOnce() -> T + Send + 'static,

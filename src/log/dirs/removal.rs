@@ -78,7 +78,9 @@ impl LogDirs {
         step
     }
 
-    /// As [`LogDirs::delete_log`], for a log that was found on the disk and never opened.
+    /// Deletes a log that was found on the disk and never opened, without waiting for `file.delete.delay.ms`.
+    /// Completes when the removal is on the disk. If the log's records are older than `missed_election`, they
+    /// are set aside instead (rule F3).
     pub fn delete_unopened(
         &self,
         partition: &TopicPartition,
@@ -98,7 +100,8 @@ impl LogDirs {
         })
     }
 
-    /// As [`LogDirs::delete_log`], but the log is synced and kept as a stray, for the reason `why`.
+    /// Closes and syncs a partition's log, and sets it aside as a stray for the reason `why`. A new log can
+    /// be opened under the same name immediately. Completes when the change is on the disk.
     pub fn keep_log(&self, log: &Arc<Log>, why: &'static str) -> MaybeFuture<Result<(), Unusable>> {
         // The log's queue runs this first. If it fails, a later use recovers the log.
         drop(log.close_files());
@@ -107,7 +110,7 @@ impl LogDirs {
         })
     }
 
-    /// As [`LogDirs::keep_log`], for a log that was found on the disk and never opened.
+    /// Sets aside a log that was found on the disk and never opened, as a stray for the reason `why`.
     pub fn keep_unopened(
         &self,
         partition: &TopicPartition,

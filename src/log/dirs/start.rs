@@ -209,7 +209,7 @@ fn is_kraft_log(partition: &TopicPartition) -> bool {
 }
 
 /// Whether the directory is the metadata of `ketcd export-kraft`, which Kafka has not used. The logs are
-/// newer from now on, and Kafka would set aside those of topics that the metadata lacks. A file with this
+/// newer from now on, and Kafka would set aside the logs of topics that the metadata lacks. A file with this
 /// name prevents its start.
 fn is_outdated_export(volume: &Volume, name: &str) -> io::Result<bool> {
     let is_segment = |entry: &Entry| SegmentFile::Log.base_offset(&entry.name).is_some();

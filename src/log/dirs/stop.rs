@@ -84,7 +84,7 @@ impl LogDirsInner {
         self.moves.stop();
     }
 
-    /// As [`LogDirsInner::end_threads`], and prevents later writes.
+    /// Stops the background threads, waits for their end, and prevents later writes to the log directories.
     pub fn stop_threads(&self) {
         self.end_threads();
         for log_dir in &self.log_dirs {

@@ -125,8 +125,8 @@ impl MetaProperties {
         Self::of_keys(&properties(bytes)?)
     }
 
-    /// As [`MetaProperties::decode`], also for Kafka with ZooKeeper, and for Kafka before 3.7, whose
-    /// directories get the nil id.
+    /// Decodes `meta.properties`. Unlike [`MetaProperties::decode`], it also accepts the files of Kafka with
+    /// ZooKeeper and of Kafka before 3.7. A directory without an id gets the nil id.
     pub fn decode_any_version(bytes: &[u8]) -> Result<Self, String> {
         let nil = ids::encode_uuid(Uuid::nil());
         let mut keys = properties(bytes)?;

@@ -91,7 +91,8 @@ impl LogDir {
         result.try_recv().unwrap_or(Err(Unusable::Closed))
     }
 
-    /// As [`LogDir::store`], for callers that wait without a thread.
+    /// Changes a checkpoint and writes it to the disk on a storage thread. Unlike [`LogDir::store`], it does
+    /// not block the caller: the returned future completes after the write.
     pub fn store_soon(
         self: &Arc<Self>,
         kind: Checkpoint,

@@ -108,7 +108,7 @@ impl Gate {
 }
 
 impl LogDir {
-    /// As [`Permit::new`], and remembers the removal.
+    /// Permits the removal of `offsets` from `partition` if `reason` covers them, and remembers the removal.
     pub fn permit(
         &self,
         partition: &TopicPartition,

@@ -259,8 +259,9 @@ impl LogDir {
         Unusable::Offline { directory: self.path(), reason: Arc::clone(reason) }
     }
 
-    /// As [`LogDir::fail`], but the directory stays online after an error that says nothing about the data:
-    /// too many open files, no memory, or a path that cannot be opened.
+    /// Takes the directory offline with [`LogDir::fail`], unless the error says nothing about the data. The
+    /// directory stays online if there are too many open files, memory is exhausted, or a path cannot be
+    /// opened.
     pub fn fail_unless_temporary(&self, what: &str, error: io::Error) -> Unusable {
         if is_one_of(&error, &PROCESS_ERRORS) || is_one_of(&error, &PATH_ERRORS) {
             self.write_error(what, error)

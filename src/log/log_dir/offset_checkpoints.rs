@@ -59,7 +59,8 @@ impl OffsetCheckpoints {
         Self::read_with(volume, sums.as_deref())
     }
 
-    /// As [`OffsetCheckpoints::read`], for a directory that Apache Kafka wrote: an old checksum says nothing.
+    /// Reads all checkpoints of a directory that Apache Kafka wrote. A missing or damaged file counts as
+    /// empty. Kafka does not update the checksum of the log start offsets, so an old checksum is ignored.
     pub fn read_of_kafka(volume: &Volume) -> io::Result<Self> {
         Self::read_with(volume, None)
     }

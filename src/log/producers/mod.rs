@@ -312,7 +312,8 @@ impl Producers {
         })
     }
 
-    /// As [`Producers::record`], for a batch that recovery reads (rule T10).
+    /// Records a batch that recovery reads, to rebuild the producer state (rule T10). Returns how the batch
+    /// changes the producer's transaction.
     pub(super) fn replay(
         &mut self,
         header: &BatchHeader,

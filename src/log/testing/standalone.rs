@@ -44,8 +44,8 @@ impl StandaloneLog {
         self.producers.verification_guard(producer, epoch)
     }
 
-    /// Appends a batch. `body` is what follows its header. Returns its first offset and the offset after it;
-    /// those of the stored batch if it is a repetition.
+    /// Appends a batch. `body` is what follows its header. Returns the batch's first offset and the offset
+    /// after it. If the batch repeats a stored batch, the offsets of the stored batch are returned.
     pub fn append(
         &mut self,
         mut header: BatchHeader,

@@ -1,5 +1,5 @@
 //! Converts ketcd's metadata into a snapshot of Kafka's metadata log, so that Apache Kafka can serve the logs
-//! of a ketcd cluster. Pure.
+//! of a ketcd cluster. This module does no I/O.
 
 use std::collections::BTreeMap;
 use std::str::FromStr;

@@ -1,4 +1,4 @@
-//! Converts the metadata of a Kafka cluster into ketcd's keys. Pure.
+//! Converts the metadata of a Kafka cluster into ketcd's keys. This module does no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

@@ -1,5 +1,5 @@
-//! The metadata of Apache Kafka 2.8 to 3.9 in ZooKeeper (`ZkData.scala`), as the model that the metadata log
-//! fills too. Pure.
+//! Converts the metadata of Apache Kafka 2.8 to 3.9 in ZooKeeper (`ZkData.scala`) into the model that is also
+//! built from Kafka's metadata log. This module does no I/O.
 
 mod settings;
 #[cfg(test)]

@@ -9,7 +9,8 @@ pub fn take_u32(input: &mut &[u8]) -> Option<u32> {
     u32::try_from(take_within(input, 5)?).ok()
 }
 
-/// Reads an unsigned varint of at most 64 bits and moves `input` past it; `None` as [`take_u32`].
+/// Reads an unsigned varint of at most 64 bits and moves `input` past it. Returns `None` if the bytes end too
+/// early, or the number is longer than 10 bytes or 64 bits.
 #[inline]
 pub fn take_u64(input: &mut &[u8]) -> Option<u64> {
     take_within(input, 10)

@@ -96,7 +96,7 @@ message! {
         pub topic_regex: Option<Arc<str>>,
         pub assignment: DescribedAssignment,
         pub target: DescribedAssignment,
-        /// Whether it uses the classic protocol (0) or that of consumer groups (1).
+        /// Whether the member uses the classic protocol (0) or the consumer group protocol (1).
         pub member_type: i8 [1+] = -1,
     }
 

@@ -91,7 +91,8 @@ impl FetchResponse {
         message::encode(self, FETCH_KEY, version)
     }
 
-    /// As [`FetchResponse::encode`], the whole frame: length, header and body.
+    /// Encodes the whole frame: length, header and body. The result is in pieces, in which encoded fields
+    /// alternate with the records.
     pub fn encode_frame(&self, version: i16, correlation_id: i32) -> Chunks {
         let partitions: usize = self.topics.iter().map(|topic| topic.partitions.len()).sum();
         let capacity = message::FRAME_BYTES + partitions * PARTITION_BYTES;

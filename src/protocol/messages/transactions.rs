@@ -106,7 +106,7 @@ message! {
         pub commits: bool,
         pub partitions: Partitions,
         pub coordinator_epoch: i32,
-        /// 2: the epoch is higher than that of the transaction (KIP-890).
+        /// The value 2 means that the marker has a higher producer epoch than the transaction (KIP-890).
         pub transaction_version: i8 [2+],
     }
 

@@ -100,7 +100,10 @@ impl BatchBuilder {
         self.push_at(self.header.last_offset_delta + 1, record)
     }
 
-    /// As [`BatchBuilder::push`], for a record after a gap. Its delta must be above those before.
+    /// Adds a record at `offset_delta`, which may leave a gap in the offsets. The delta must be above the
+    /// deltas of all earlier records.
+    ///
+    /// Errors: [`BatchFull`] if the records would exceed 1 GiB; the batch is unchanged.
     pub(super) fn push_at(&mut self, offset_delta: i32, record: NewRecord<'_>) -> Result<(), BatchFull> {
         let first = self.header.record_count == 0;
         let base_timestamp = if first { record.timestamp } else { self.header.base_timestamp };

@@ -194,9 +194,10 @@ pub(crate) fn decompress_within<'a>(
     Ok(Decompressed { bytes: Cow::Owned(output), _memory: Some(memory) })
 }
 
-/// As [`decompress`], into a buffer that is cleared first. It may grow to `max_bytes`; after an error its
-/// content is undefined. The returned value holds its part of `budget`: drop it when the content is no longer
-/// needed.
+/// Decompresses the records of a batch into `output`, which is cleared first and may grow to `max_bytes`.
+/// After an error, the content of `output` is undefined. The returned value holds the output's part of
+/// `budget`, so drop it when the content is no longer needed. [`decompress`] describes the errors and when
+/// the call blocks.
 pub fn decompress_into(
     budget: &Arc<MemoryBudget>,
     codec: Codec,

@@ -3,7 +3,7 @@
 //!
 //! A message (`LegacyRecord`): offset (i64), size (i32), CRC-32 of the rest, magic, attributes, a timestamp
 //! in format 1, key and value (i32 length, -1 is null). The value of a compressed message is a sequence of
-//! messages, and its offset is that of the last one.
+//! messages, and its offset is the offset of the last message in that sequence.
 
 use bytes::{Buf as _, Bytes};
 

@@ -56,7 +56,8 @@ impl EndMarker {
         Self::of_records(header, &plain)
     }
 
-    /// As [`EndMarker::read`], from the decompressed records.
+    /// Reads the marker of a control batch from its decompressed records. Returns `None` if the batch does
+    /// not end a transaction, or compaction removed the record.
     pub fn of_records(header: &BatchHeader, plain: &[u8]) -> Option<Self> {
         let record = records::walk(plain, header.record_count).next()?.ok()?;
         let commits = match Marker::of_key(record.key?) {

@@ -143,7 +143,8 @@ impl Owners {
         edits
     }
 
-    /// What is stored after a change was tried. `topic_id` is that of a new topic.
+    /// Adds to `edits` what must be stored after `change` was tried. If the change created a topic,
+    /// `topic_id` is the id of that topic.
     pub(super) fn after(&self, edits: &mut Edits, owner: &str, change: &Change, topic_id: Option<String>) {
         let claim = match (change.action, &change.error) {
             _ if change.is_of_topic_config() => return,

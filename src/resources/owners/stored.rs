@@ -20,8 +20,8 @@ use super::{Claim, Edits, Owners, identities, listings};
 use crate::current::Current;
 use crate::{Configs, Desired};
 
-/// The key that tells an empty response from that of a broker that does not compose the resource with all
-/// entries.
+/// A key that is always in the resource [`Applied::Everything`]. A broker of an earlier version does not
+/// compose that resource, and without this key its response would look like a cluster that has no entries.
 const COMPLETE: &str = "complete";
 
 fn resource(name: &Applied) -> Resource {

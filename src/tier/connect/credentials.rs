@@ -7,7 +7,7 @@ use super::error::CredentialsError;
 /// Values by their names in lower case, which are the keys of `object_store`.
 pub type Entries = Vec<(String, String)>;
 
-/// The names in Azure's connection strings and tools, and those of `object_store` for them.
+/// Pairs each name in Azure's connection strings and tools with the name that `object_store` uses for it.
 const ALIASES: [(&str, &str); 6] = [
     ("accountname", "account_name"),
     ("accountkey", "account_key"),

@@ -69,7 +69,8 @@ pub(super) fn refuses_checksums(cause: &str) -> bool {
     cause.starts_with("501") || (cause.starts_with("400") && is_unknown && !is_wrong)
 }
 
-/// A client of the store. It has no `Debug`, because that of `object_store` shows credentials.
+/// A client of the store. It does not implement `Debug`, because the `Debug` output of `object_store` shows
+/// credentials.
 pub struct Connection {
     /// The objects below the URL's prefix.
     pub(super) objects: Arc<dyn ObjectStore>,

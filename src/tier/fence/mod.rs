@@ -1,5 +1,5 @@
-//! How a leader changes the manifest of a partition, although an earlier leader may still run. No I/O but
-//! that of its [`Bucket`].
+//! How a leader changes the manifest of a partition, although an earlier leader may still run. This module
+//! does I/O only through its [`Bucket`].
 //!
 //! Conditional writes are not dependable: some stores ignore the condition. The fence only needs a listing
 //! that shows finished writes.

@@ -109,7 +109,8 @@ impl TierLeader {
             .map_err(|error| self.unreadable(from, remote_segment, error))
     }
 
-    /// As [`find_in_batch`], for the block with the offset `from`.
+    /// Searches the block that contains the offset `from` for the first record, at or after `from`, whose
+    /// timestamp is at least `timestamp`. It calls [`find_in_batch`] for each batch that may have the record.
     async fn find_in_block(&self, from: Offset, timestamp: Millis) -> TierResult<Option<FoundOffset>> {
         let Loaded { key, batches, .. } = self.wait(|| self.load(from)).await?;
         let config = self.log.config();

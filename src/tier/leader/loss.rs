@@ -16,7 +16,8 @@ use crate::salvage;
 
 #[derive(Debug, Clone)]
 pub struct Loss {
-    /// Those of whole remote segments, of which some records may be intact.
+    /// The offsets of the affected remote segments. The range covers whole segments, so some of its records
+    /// may be intact.
     pub offsets: Range<Offset>,
     pub error: TierError,
 }

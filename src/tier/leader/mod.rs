@@ -79,7 +79,8 @@ pub struct TierLeader {
     end_at_election: Option<Offset>,
 }
 
-/// What operators are told. Times are those of [`Clock::elapsed`](ketcd_base::types::Clock::elapsed).
+/// The status that operators are shown. Its times are readings of
+/// [`Clock::elapsed`](ketcd_base::types::Clock::elapsed).
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// Why the claim or the last round has failed.

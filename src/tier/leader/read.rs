@@ -27,9 +27,9 @@ pub(super) struct Loaded {
 }
 
 impl TierLeader {
-    /// As [`Log::read`](ketcd_log::Log::read) for an offset before the local log, with the aborted
-    /// transactions among the records. Reads from one block. While that is downloaded the result is pending,
-    /// and afterwards the fetches of the partition are woken.
+    /// Reads records at an offset before the local log, and returns them with the aborted transactions among
+    /// them. It reads from one block. While that block is downloaded the result is pending, and afterwards
+    /// the fetches of the partition are woken.
     pub fn read(
         &self,
         from: Offset,

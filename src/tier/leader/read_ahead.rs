@@ -1,5 +1,5 @@
 //! How many blocks are downloaded ahead of the readers of a partition. They hide the latency of the store
-//! from a fast reader, but would leave the cache before a slow one gets there. Pure.
+//! from a fast reader, but would leave the cache before a slow one gets there. This module does no I/O.
 
 use std::collections::VecDeque;
 use std::ops::Range;

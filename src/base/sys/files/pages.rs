@@ -1,5 +1,5 @@
-//! Whether the pages of a slice are in memory, and how they get there. Those of a mapped file may be only on
-//! the disk.
+//! Checks whether the pages of a slice are in memory, and loads them. The pages of a mapped file may be only
+//! on the disk.
 #![allow(unsafe_code)]
 
 use std::io::{self, IoSlice, Read as _, Write as _};

@@ -70,7 +70,8 @@ pub fn append_secret(path: &Path, contents: &[u8]) -> io::Result<()> {
     file.sync_data()
 }
 
-/// As [`replace_unsynced`], for a file that only this user may read, and synced.
+/// Replaces the file at `path` with a file that has `contents` and that only this user may read. The
+/// directory must exist. The new file is synced before it is renamed into place.
 pub fn replace_secret(path: &Path, contents: &[u8]) -> io::Result<()> {
     let temporary = temporary(path);
     // The mode applies to new files only.

@@ -35,8 +35,8 @@ pub fn decode(bytes: Vec<u8>) -> Result<String, NotText> {
     if text.contains('\0') { Err(NotText::Binary) } else { Ok(text) }
 }
 
-/// As [`decode`], for formats whose files may be Latin-1, such as Java's properties: what is not UTF-8 is
-/// Latin-1.
+/// Returns the text of a file whose format allows Latin-1, such as Java's properties. It tries [`decode`]
+/// first, and reads the file as Latin-1 if it is not valid UTF-8 and has no zero byte.
 pub fn decode_or_latin_1(bytes: Vec<u8>) -> Result<String, NotText> {
     match decode(bytes.clone()) {
         Err(NotText::Utf8 { .. }) if !bytes.contains(&0) => Ok(bytes.into_iter().map(char::from).collect()),

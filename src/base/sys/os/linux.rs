@@ -58,7 +58,8 @@ pub fn send_file(
     rustix::fs::sendfile(socket, file, Some(&mut position), length)
 }
 
-/// With `has_more`, the bytes of a send share a packet with those of the next one.
+/// Returns the flags for a send. With `has_more`, the bytes may share a packet with the bytes of the next
+/// send.
 pub const fn send_flags(has_more: bool) -> libc::c_int {
     if has_more { libc::MSG_NOSIGNAL | libc::MSG_MORE } else { libc::MSG_NOSIGNAL }
 }
@@ -118,8 +119,8 @@ impl ParentDeathSignal {
     pub const fn cancel(&mut self) {}
 }
 
-/// A timer for one task, with the kernel's precision (tens of microseconds). That of tokio's timer is one
-/// millisecond.
+/// A timer for one task, with the kernel's precision (tens of microseconds). Tokio's timer has a precision of
+/// only one millisecond.
 #[derive(Debug)]
 pub struct PreciseTimer {
     timer: AsyncFd<OwnedFd>,

@@ -33,8 +33,8 @@ impl DataFile {
         self.file.write_all_at(bytes, position)
     }
 
-    /// As [`DataFile::write_at`], and cheaper for small writes that follow each other. A failed disk may then
-    /// cause an error only at the next sync.
+    /// Writes all of `bytes` at `position`. For small writes that follow each other, this is cheaper than
+    /// [`DataFile::write_at`], but a failed disk may cause an error only at the next sync.
     ///
     /// If the process dies meanwhile, the file has either a prefix of `bytes`, as after every write, or any
     /// part of them without the eight bytes at `stored_last_at`.

@@ -78,7 +78,8 @@ impl Faults {
         self.set(|present| (present.steps_left, present.is_full) = (steps, false));
     }
 
-    /// As [`Faults::set_steps_left`], but later changes fail with ENOSPC.
+    /// Allows `steps` more changes of files and names, and fails later changes with ENOSPC, as a full disk
+    /// does. `None` removes the limit.
     pub fn set_full_after(&self, steps: Option<u64>) {
         self.set(|present| (present.steps_left, present.is_full) = (steps, true));
     }
@@ -93,7 +94,7 @@ impl Faults {
         self.set(|present| present.hold_renames = hold);
     }
 
-    /// As [`Faults::set_hold_renames`], for writes to data files.
+    /// Blocks every write to a data file, as a busy disk does, until this is called with `false`.
     pub fn set_hold_writes(&self, hold: bool) {
         self.set(|present| present.hold_writes = hold);
     }

@@ -148,8 +148,8 @@ impl Volume {
         fs::write(path, bytes)
     }
 
-    /// As [`Volume::write_rebuildable`], but a full disk is no error: there is no file then, and it is
-    /// rebuilt when it is needed.
+    /// Writes a file that can be rebuilt, and that may be incomplete after a crash. A full disk is not an
+    /// error: the file is then removed, and it is rebuilt when it is needed.
     pub fn write_unless_full(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         match self.write_rebuildable(path, bytes) {
             Err(error) if is_full(&error) => self.remove_file(path),
@@ -192,8 +192,9 @@ impl Volume {
         File::open(parent)?.sync_all()
     }
 
-    /// As [`Volume::write_atomically`], also on a full disk: then the old file is overwritten, which needs no
-    /// space. Only for a file whose reader recognizes one that was not written completely.
+    /// Replaces a file with [`Volume::write_atomically`]. If the disk is full, it overwrites the old file in
+    /// place, which needs no space but is not atomic. Use it only for a file whose reader recognizes an
+    /// incomplete write.
     pub fn write_also_if_full(&self, path: &str, bytes: &[u8]) -> io::Result<()> {
         let full = match self.write_atomically(path, bytes) {
             Err(error) if is_full(&error) => error,

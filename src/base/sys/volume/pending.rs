@@ -42,8 +42,8 @@ impl PendingCalls {
         self.add(PendingCall { name, ticks: 0, is_bulk: false })
     }
 
-    /// As [`PendingCalls::begin`], for a call that may take long on a disk that works. It ages only while no
-    /// sync is completed.
+    /// Registers the call `name`, which may take long even on a disk that works, and must be called before
+    /// that call begins. The call ages only while no sync is completed.
     pub(in crate::sys) fn begin_bulk(&self, name: &'static str) -> CallGuard<'_> {
         self.add(PendingCall { name, ticks: 0, is_bulk: true })
     }

@@ -1,4 +1,4 @@
-//! The time on which the clocks of the brokers agree (rule S15). Pure.
+//! The time on which the clocks of the brokers agree (rule S15). This module does no I/O.
 //!
 //! Each clock is given as the time that it showed when this machine booted. That stays the same while the
 //! clock runs and while the machine sleeps, and changes only when the clock is set.

@@ -179,8 +179,9 @@ impl Clock {
         self.change_agreement(|agreement| agreement.resume(last.map(|ms| self.boot_ms(ms))));
     }
 
-    /// Lets a night between two runs count without a second clock, for a broker whose records are those of a
-    /// developer.
+    /// Lets this broker's clock alone confirm a long pause between two runs, such as a night. Otherwise a
+    /// second clock must agree. This is for the development mode, in which the broker has only a developer's
+    /// records.
     pub fn trust_own_clock(&self) {
         self.change_agreement(|agreement| agreement.trusts_own_clock = true);
     }

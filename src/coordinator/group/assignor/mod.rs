@@ -1,4 +1,4 @@
-//! The server-side assignors of KIP-848, and that of share groups ([`simple`]).
+//! The server-side assignors of KIP-848, and the assignor of share groups ([`simple`]).
 //!
 //! Pure functions of a [`GroupSpec`]: no clock, no randomness, ordered maps only, so that equal groups get
 //! equal assignments. This module does not know group state or epochs. `consumer` moves the members from

@@ -15,7 +15,7 @@ pub const NAME: &str = "simple";
 
 type Partition = (TopicId, i32);
 
-/// Assigns those of `partitions` to which a member subscribes.
+/// Assigns each of `partitions` whose topic has at least one subscribed member.
 pub fn assign(
     members: &BTreeMap<&Name, BTreeSet<TopicId>>,
     partitions: &Partitions,

@@ -177,8 +177,8 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers the parked joins. Restarts all sessions, also those of static members that have not joined:
-    /// they get the sync timeout as well.
+    /// Answers the parked joins and restarts the session of every member. Static members that have not joined
+    /// get the sync timeout as well.
     fn respond_to_joins(&mut self, context: &mut Context<'_>) {
         let ids: Vec<Name> = self.members.keys().cloned().collect();
         for id in &ids {

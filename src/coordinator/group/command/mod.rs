@@ -160,6 +160,6 @@ pub struct EndTransaction {
     pub producer: Producer,
     /// The marker to write.
     pub marker: EndMarker,
-    /// The epoch of the marker is higher than that of its transaction (KIP-890).
+    /// Whether the marker has a higher producer epoch than its transaction (KIP-890).
     pub has_new_epoch: bool,
 }

@@ -52,8 +52,8 @@ impl ConsumerGroup {
     /// Whether a commit in a transaction is allowed, with all its partitions. Producers of old versions do
     /// not send the member.
     ///
-    /// Errors: UNKNOWN_MEMBER_ID; for a wrong epoch as [`ConsumerGroup::check_commit`], or ILLEGAL_GENERATION
-    /// in versions without that.
+    /// Errors: UNKNOWN_MEMBER_ID. A wrong epoch gives STALE_MEMBER_EPOCH, or ILLEGAL_GENERATION if the member
+    /// is a classic member or the request version does not support STALE_MEMBER_EPOCH.
     pub fn check_commit_in_transaction(&self, request: &OffsetCommit) -> Result<(), ErrorCode> {
         let is_anonymous =
             request.generation == -1 && request.member.is_empty() && request.instance.is_none();

@@ -41,7 +41,7 @@ impl ConsumerGroup {
         context.timers.set(key, context.now.elapsed_ms + timeout_ms);
     }
 
-    /// As [`ConsumerGroup::arm_classic`], but keeps an existing deadline.
+    /// Sets the deadline by which a classic member must sync or join again, unless it already has a deadline.
     pub(super) fn arm_classic_once(&self, context: &mut Context<'_>, member: &Name) {
         let key = TimerKey::ConsumerClassic(self.group.clone(), member.clone());
         if context.timers.get(&key).is_none() {

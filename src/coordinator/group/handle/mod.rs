@@ -14,7 +14,7 @@ pub type GroupCoordinator = Coordinator<GroupShard>;
 
 impl From<&GroupConfig> for RuntimeOptions {
     fn from(config: &GroupConfig) -> Self {
-        // As `GroupCoordinatorService.groupMetadataTopicConfigs`.
+        // Kafka sets these configurations in `GroupCoordinatorService.groupMetadataTopicConfigs`.
         let configs = vec![
             ("cleanup.policy", "compact".to_owned()),
             ("compression.type", "producer".to_owned()),

@@ -272,7 +272,7 @@ impl Offsets {
         responses
     }
 
-    /// Deletes all offsets of a group, also those of open transactions.
+    /// Deletes all offsets of a group, including the pending offsets of open transactions.
     pub fn delete_group(&mut self, context: &mut Context<'_>, group: &Name) {
         let all: Vec<_> =
             self.table.of_group(group).map(|(key, topic, _)| (topic.clone(), key.partition)).collect();
@@ -392,7 +392,8 @@ impl Offsets {
         }
     }
 
-    /// As [`Offsets::forget_deleted_topics`], for offsets of open transactions.
+    /// Deletes the pending offsets of open transactions whose topics are being deleted or were recreated.
+    /// Returns whether [`STEP_TOMBSTONES_MAX`] left some offsets for the next step.
     fn forget_pending_of_deleted_topics(&mut self, context: &mut Context<'_>) -> bool {
         let records_left = STEP_TOMBSTONES_MAX.saturating_sub(context.result.records.len());
         let pending = self.pending.newest();
@@ -404,14 +405,16 @@ impl Offsets {
         gone.len() > records_left
     }
 
-    /// Every committed offset, except those of deleted topics: group, topic, partition, offset.
+    /// Returns every committed offset as (group, topic, partition, offset). Offsets of deleted topics are
+    /// skipped.
     pub fn iter(&self, image: &ClusterImage) -> impl Iterator<Item = (&Name, &Name, i32, i64)> {
         let present = self.table.iter().filter(|(_, topic, _, entry)| !is_gone(image, topic, entry.topic_id));
         present.map(|(group, topic, partition, entry)| (group, topic, partition, entry.offset))
     }
 
-    /// As [`Offsets::iter`], for at most `count` offsets after the key `last`. Returns the key for the next
-    /// call, unless none was left.
+    /// Calls `visit` with the group, topic, partition and offset of at most `count` committed offsets after
+    /// the key `last`. Offsets of deleted topics are skipped. Returns the key for the next call, or `None` if
+    /// no offset was left.
     pub fn visit_after(
         &self,
         last: Option<OffsetKey>,

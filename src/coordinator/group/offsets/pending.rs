@@ -119,8 +119,8 @@ impl Pending {
 
     /// Whether a marker must be written for the end of a transaction. If the transaction has no records here,
     /// its marker was written before, or it never had any. Then only the first marker of a new coordinator is
-    /// written: from then on, also after a failover of the group coordinator, those of the earlier one are
-    /// refused (rules T6 and T7).
+    /// written: from then on, also after a failover of the group coordinator, the markers of the earlier
+    /// coordinator are refused (rules T6 and T7).
     ///
     /// Errors: TRANSACTION_COORDINATOR_FENCED if a newer coordinator has written a marker.
     /// INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction. With `has_new_epoch`, a

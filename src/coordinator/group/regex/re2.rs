@@ -1,4 +1,4 @@
-//! Translates RE2's syntax to that of the `regex` crate.
+//! Translates a regular expression from RE2's syntax to the syntax of the `regex` crate.
 //!
 //! The differences are: `\Q..\E`, braces that are no repetition, doubled repetitions, flags, `\p{^Name}`, the
 //! repetition limit, octal numbers (`\123`), and in a class `[`, `&&`, `--` and `~~`, which are plain

@@ -35,7 +35,8 @@ impl GroupShard {
         response
     }
 
-    /// As [`GroupShard::commit`], for offsets that count once a transaction is committed.
+    /// Writes offsets that take effect once their transaction is committed. The member is checked in the same
+    /// step that writes the offsets, so that a fenced member cannot commit.
     pub(super) fn commit_in_transaction(
         &mut self,
         context: &mut Context<'_>,

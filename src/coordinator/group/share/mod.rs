@@ -1,9 +1,9 @@
 //! A share group (KIP-932): its members, and the partitions that each of them fetches from.
 //!
-//! The epochs are those of a consumer group. But a partition may have several members, so members revoke no
-//! partitions: each gets its target with its next heartbeat. A partition is assigned only after the share
-//! coordinator has initialized its state ([`states`]). What became of the records is not known here, but in
-//! [`crate::share`].
+//! The epochs work as they do in a consumer group. But a partition may have several members, so members
+//! revoke no partitions: each gets its target with its next heartbeat. A partition is assigned only after the
+//! share coordinator has initialized its state ([`states`]). What became of the records is not known here,
+//! but in [`crate::share`].
 //!
 //! Every step changes the group by applying the records that it writes. As in Kafka, a share group does not
 //! expire.

@@ -93,7 +93,10 @@ impl ShareGroup {
         Ok(())
     }
 
-    /// Errors: as [`ShareGroup::alter_offsets`].
+    /// Starts to delete the group's offsets for `topics`. Unless this returns an error, the response follows
+    /// later.
+    ///
+    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs.
     pub fn delete_offsets(
         &mut self,
         context: &mut Context<'_>,
@@ -103,7 +106,10 @@ impl ShareGroup {
         self.delete_states(context, |topic| topics.contains(topic), (ticket, Purpose::DeleteOffsets))
     }
 
-    /// Errors: as [`ShareGroup::alter_offsets`].
+    /// Starts to delete the group, beginning with the state of all its partitions. Unless this returns an
+    /// error, the response follows later.
+    ///
+    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs.
     pub fn delete(&mut self, context: &mut Context<'_>, ticket: Ticket) -> Result<(), ErrorCode> {
         self.delete_states(context, |_| true, (ticket, Purpose::DeleteGroup))
     }

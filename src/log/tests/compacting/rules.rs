@@ -300,7 +300,7 @@ fn compact_and_delete_keep_newest_records_within_retention() {
         roll(&log);
     }
     clean(&fixture);
-    // The small segments were merged into one, whose age is that of its youngest record.
+    // The small segments were merged into one segment, which is as old as its youngest record.
     assert_eq!(texts(&log), ["1 1=x", "3 2=x", "5 3=x", "6 k=4", "7 4=x"]);
     assert_eq!(log.apply_retention(NOW + 15_000).wait_blocking().unwrap(), 0);
     assert_eq!(log.apply_retention(NOW + 19_001).wait_blocking().unwrap(), 1);

@@ -1,4 +1,4 @@
-//! The codec of the records, alone and against those of Apache Kafka.
+//! Tests the codec of the records, both alone and against records that Apache Kafka wrote.
 
 mod codec;
 mod golden;

@@ -292,7 +292,7 @@ fn commits(of: &Arguments<'_>) -> Result<Vec<CommitTopic>, String> {
     Ok(topics.into_iter().map(topic).collect())
 }
 
-/// As [`partitions`], with the topic ids.
+/// Parses a list of partitions such as `orders/0,orders/1`, and adds the id of each topic.
 fn wanted(text: &str) -> Result<Vec<OffsetFetchTopic>, String> {
     let topic = |(name, partitions): (Name, _)| OffsetFetchTopic { id: topic_id(&name), name, partitions };
     Ok(partitions(text)?.into_iter().map(topic).collect())
