@@ -238,8 +238,8 @@ impl Reconciler {
         self.sweep = next;
     }
 
-    /// Whether this broker holds a topic under another name than it has in `image`. A restore causes that,
-    /// and so does an undelete under a new name if this broker has missed the deletion.
+    /// Whether this broker holds a topic under another name than it has in `image`. This happens after a
+    /// restore, or after an undelete under a new name if this broker has missed the deletion.
     fn is_renamed(&self, image: &ClusterImage, id: TopicId) -> bool {
         let held = self.cx.partitions.topic_by_id(id);
         held.zip(image.topic_by_id(id)).is_some_and(|(held, topic)| held.name != topic.name)

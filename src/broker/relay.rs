@@ -25,7 +25,8 @@ pub fn destination(client_id: &str) -> Option<BrokerId> {
 }
 
 impl Peers {
-    /// As [`Peers::ask_broker`], for a request to the leader of a partition or to a coordinator.
+    /// Sends a request to the leader of a partition or to a coordinator. While the link to that broker is
+    /// broken, the request goes through a third broker.
     pub(super) async fn ask_leader<R: BrokerRequest>(
         &self,
         to: BrokerId,

@@ -1,4 +1,4 @@
-//! Completes the deletion of topics. Pure.
+//! Decides how to complete the deletion of topics. This module does no I/O.
 //!
 //! A deleted topic keeps its key until every broker that may have logs of it has deleted them and removed
 //! itself from `remaining`. A broker that is not running does so after its next start. That holds also if the

@@ -1,4 +1,4 @@
-//! The brokers that are needed to undelete a topic with all of its records. Pure.
+//! Finds the brokers that are needed to undelete a topic with all of its records. This module does no I/O.
 //!
 //! Their logs are no longer replicas, so nothing copies them to other brokers. Such a broker must not be
 //! unregistered while it is offline.

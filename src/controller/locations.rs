@@ -1,4 +1,5 @@
-//! The racks and nodes of the brokers, and the moves of replicas that they allow. Pure.
+//! Describes the racks and nodes of the brokers, and the moves of replicas that they allow. This module does
+//! no I/O.
 
 use std::collections::{BTreeMap, BTreeSet};
 

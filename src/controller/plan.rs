@@ -1,4 +1,4 @@
-//! The controller's next tasks. Pure.
+//! Plans the controller's next tasks. This module does no I/O.
 //!
 //! A plan lists partitions where a change may be due. The `replication` module decides from the same image
 //! which change, and whether it is possible yet. Every change compares the controller's candidate key: a

@@ -1,4 +1,5 @@
-//! Range: reads one or many keys, with etcd's filters, sort orders and limits. Pure.
+//! Serves Range requests, which read one or many keys with etcd's filters, sort orders and limits. This
+//! module does no I/O.
 
 use std::cmp::Ordering;
 use std::sync::Arc;

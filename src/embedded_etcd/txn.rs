@@ -1,4 +1,5 @@
-//! The requests that change something: each creates at most one revision. Pure.
+//! Applies the requests that change something. Each request creates at most one revision. This module does no
+//! I/O.
 //!
 //! As in etcd: all compares, also nested ones, are evaluated before the first change. Then every operation on
 //! the chosen path that could fail is checked, so that none fails later. Operations run in order and see the

@@ -32,8 +32,8 @@ pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, Responder
 pub enum Command {
     /// Apply a write, make it durable, send its response.
     Write(Write),
-    /// The same for a compaction. All changes before it must be durable: readers may still use the visible
-    /// revision.
+    /// Apply a compaction, make it durable, and send its response. All changes before it must be durable,
+    /// because readers may still use the visible revision.
     Compact(Write),
     /// Shrink the file.
     Defragment {

@@ -70,7 +70,7 @@ fn move_log(
         }
         let image = broker.image();
         let exists = image.topic(topic).is_some_and(|topic| topic.partition(index).is_some());
-        // The codes are those of `ReplicaManager.alterReplicaLogDirs`.
+        // Kafka's `ReplicaManager.alterReplicaLogDirs` returns the same error codes.
         match error {
             MoveError::UnknownDirectory(_) => ErrorCode::LogDirNotFound,
             MoveError::Offline(_) => ErrorCode::KafkaStorageError,

@@ -48,8 +48,8 @@ const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 16;
 /// Maximum wait of a fetch, whatever it requests, because a waiting fetch holds the memory of its request.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// The same for requests above [`SMALL_REQUEST_BYTES`], whose memory followers may need. Clients send the
-/// next fetch immediately.
+/// Maximum wait of a fetch whose request is larger than [`SMALL_REQUEST_BYTES`], because followers may need
+/// its memory. Clients send the next fetch immediately.
 const WAIT_MAX_LARGE: Duration = Duration::from_secs(1);
 const SMALL_REQUEST_BYTES: usize = 8 << 10;
 const READ_COMMITTED: i8 = 1;

@@ -42,8 +42,9 @@ impl Api for OffsetCommit {
 }
 
 /// Removes partitions that do not exist, or that the client may not read, from a request, and completes its
-/// topics. Returns the response with the errors of the removed ones; those of a topic that does not exist
-/// have the error `unknown`. If the client is not `allowed` to commit for the group, all are removed.
+/// topics. Returns the response with the errors of the removed partitions. The partitions of a topic that
+/// does not exist get the error `unknown`. If the client is not `allowed` to commit for the group, all
+/// partitions are removed.
 pub fn take_refused(
     image: &ClusterImage,
     access: &Access,

@@ -47,8 +47,8 @@ impl Api for OffsetFetchRequest {
     }
 }
 
-/// The error of each requested partition, beside that of its group. Kafka lists none from v2 on, which two
-/// clients get wrong while a coordinator moves.
+/// Returns the error that each requested partition gets in addition to the error of its group. From v2 on,
+/// Kafka lists no partitions then, which two clients get wrong while a coordinator moves.
 const fn error_of_partitions(of_group: ErrorCode, version: i16, is_librdkafka: bool) -> Option<ErrorCode> {
     use ErrorCode::{CoordinatorLoadInProgress, CoordinatorNotAvailable, NotCoordinator};
     match of_group {

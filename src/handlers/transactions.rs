@@ -34,7 +34,7 @@ use super::errors;
 
 /// First version of InitProducerId whose clients know PRODUCER_FENCED.
 const INIT_KNOWS_FENCED: i16 = 4;
-/// The same for the other requests.
+/// First version of AddPartitionsToTxn, AddOffsetsToTxn and EndTxn whose clients know PRODUCER_FENCED.
 const KNOWS_FENCED: i16 = 2;
 /// First version of AddPartitionsToTxn that only brokers send.
 const BETWEEN_BROKERS: i16 = 4;

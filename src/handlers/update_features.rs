@@ -51,7 +51,7 @@ async fn update(
     Ok(context.broker.admin.update_features(updates, request.validate_only, &context.who()).await?)
 }
 
-/// Reads one update. The numbers of upgrade types are those of `FeatureUpdate.UpgradeType`.
+/// Reads one update. The upgrade types are numbered as in Kafka's `FeatureUpdate.UpgradeType`.
 fn read(version: i16, update: &FeatureUpdateKey) -> Result<Update, ApiError> {
     let direction = match (version, update.upgrade_type) {
         (0, _) if update.allow_downgrade => Direction::Downgrade,

@@ -31,8 +31,8 @@ pub enum Purpose {
     Move,
     /// The target has lost its metadata. The backup may lack the last changes.
     Restore,
-    /// As [`Purpose::Restore`], but the target may have older metadata of the cluster, also with running
-    /// brokers.
+    /// The backup is restored to a target that may have older metadata of the cluster, and even running
+    /// brokers. The backup may lack the last changes.
     Replace,
 }
 
@@ -151,8 +151,8 @@ pub async fn check_writable(to: &StoredCluster) -> Result<(), MetadataError> {
     }
 }
 
-/// As [`write()`], after an operator has seen how the backup differs from `present`. Brokers then override
-/// none of these values ([`held`]).
+/// Writes `backup` to the target, after an operator has seen how the backup differs from `present`. Brokers
+/// then override none of these values ([`held`]).
 pub async fn write_over(
     to: &StoredCluster,
     present: &TargetState,

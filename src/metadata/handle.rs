@@ -115,7 +115,8 @@ impl Metadata {
     /// The newest registration of this process, if it has ended or was given up.
     pub fn ended_session(&self) -> Option<BrokerEpoch> {
         let session = &self.0.context.session;
-        // Read in this order, the epoch is never that of a registration which has begun in between.
+        // The epoch is read first, so that it never belongs to a registration which began between the two
+        // reads.
         let epoch = session.epoch();
         session.is_lost().then_some(epoch)
     }

@@ -101,7 +101,7 @@ impl StoredCluster {
         Ok(names)
     }
 
-    /// Those of [`Self::clusters`] that have this cluster id.
+    /// Returns the names of the clusters in this etcd that have this cluster id.
     pub async fn names_of(&self, cluster_id: &str) -> Result<Vec<String>, MetadataError> {
         let mut names = Vec::new();
         for name in self.clusters().await? {

@@ -62,7 +62,8 @@ impl From<&str> for Password {
 /// certificates are used.
 #[derive(Debug, Clone, Default)]
 pub struct TlsOptions {
-    /// The CA certificates that signed the servers' certificates; `None`: those of the system.
+    /// The CA certificates that signed the servers' certificates. With `None`, the system's CA certificates
+    /// are used.
     pub ca: Option<PathBuf>,
     /// The client certificate and its key, if the servers require one (mTLS).
     pub identity: Option<(PathBuf, PathBuf)>,

@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-/// What a broker needs of etcd. Each can fail while the others work. The failure of an earlier one explains
-/// those of the later ones.
+/// The kinds of traffic that a broker needs from etcd. Each kind can fail while the others work. The failure
+/// of an earlier variant explains the failures of the later variants.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Traffic {
     /// The registration and the renewals.
@@ -14,7 +14,8 @@ pub(super) enum Traffic {
     Watch,
 }
 
-/// Times are those of [`ketcd_base::types::Clock::elapsed`].
+/// Tracks which kinds of traffic to etcd fail. All times are readings of
+/// [`ketcd_base::types::Clock::elapsed`].
 #[derive(Default)]
 pub(super) struct Outages {
     causes: BTreeMap<Traffic, String>,

@@ -1,4 +1,5 @@
-//! The offsets of groups in etcd, between a restore from a bucket and the next load of their shard. Pure.
+//! Keeps the offsets of groups in etcd, between a restore from a bucket and the next load of their shard.
+//! This module does no I/O.
 //!
 //! They go through etcd because a rehearsal may not write to the bucket, while the running cluster deletes
 //! the earlier backups there.
@@ -89,7 +90,7 @@ impl RestoredOffsets {
         self.parts.remove(&part);
     }
 
-    /// Those of one shard, if there are any.
+    /// Returns the restored offsets of one shard, if there are any.
     pub fn of(&self, shard: RestoredShard) -> Option<Self> {
         let all = RestoredPart { shard, number: 0 }..=RestoredPart { shard, number: u32::MAX };
         let parts: OrdMap<_, _> =

@@ -33,7 +33,7 @@ pub struct PersistedSession {
     pub highest_revision: i64,
     /// As in the cluster's record when this node last registered.
     pub restore_generation: u32,
-    /// As `restore_generation`.
+    /// The `restored_revision` in the cluster's record when this node last registered.
     pub restored_revision: i64,
     /// The lease of the last registration.
     pub lease: i64,

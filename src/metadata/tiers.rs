@@ -1,4 +1,5 @@
-//! What etcd knows of tiered storage: the id of the store, and the *generation* of a topic's tier. Pure.
+//! Describes what etcd knows of tiered storage: the id of the store, and the *generation* of a topic's tier.
+//! This module does no I/O.
 //!
 //! A topic's objects lie in a folder for its generation, which begins at 0. The transaction that disables
 //! tiering, or makes the topic's deletion final, begins the next one. That is the proof with which the
@@ -36,7 +37,7 @@ const RESTORED_LOG: &str = "restored.log.";
 type Entries = BTreeMap<String, String>;
 
 /// The decoded entries of [`ConfigEntity::Tier`] and [`ConfigEntity::RemoteStore`]. The image also keeps the
-/// entries themselves, because a backup must not lose those of later versions.
+/// entries themselves, because a backup must not lose entries that later versions have written.
 #[derive(Debug, Clone, Default, PartialEq)]
 pub struct Tiers {
     topics: OrdMap<TopicId, TierState>,
@@ -91,7 +92,7 @@ pub struct StoreState {
     /// logs are missing.
     pub is_restored_from_bucket: bool,
     /// The last backup in the bucket, stored before that is written. etcd's revision does not show whether
-    /// the bucket has later metadata, because it soon passes that of the backup.
+    /// the bucket has later metadata, because it soon passes the revision of the backup.
     pub last_backup: Option<Position>,
     /// The end offset of each partition's backup, from a restore until the records of that backup are
     /// committed.
@@ -159,7 +160,7 @@ pub fn is_enabled(settings: &Entries) -> bool {
     settings.get(ENABLE).is_some_and(is_true)
 }
 
-// The following functions change entries in place, so that those of later versions stay.
+// The following functions change entries in place, so that entries written by later versions stay.
 
 /// Notes in the entries of a tier that the generations before `generation` are empty.
 pub fn note_emptied(entries: &mut Entries, generation: u32, is_topic_gone: bool) {

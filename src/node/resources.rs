@@ -252,7 +252,8 @@ fn compare_passwords(broker: &Broker, files: &Files, present: &mut Current) {
     }
 }
 
-/// A hash of [`Change::key`] in eight characters, so that those of 100,000 changes fit into one etcd value.
+/// Hashes a [`Change::key`] into eight characters, so that the hashes of 100,000 changes fit into one etcd
+/// value.
 fn fingerprint(key: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, key.as_bytes());
     STANDARD.encode(digest).chars().take(8).collect()

@@ -33,7 +33,8 @@ impl Security {
         Ok(Self { tokens, ..Self::of_files(keys)? })
     }
 
-    /// As [`Security::load`], without the keys that check tokens: they may be on another host.
+    /// Reads the certificates from their files. Unlike [`Security::load`], this leaves out the keys that
+    /// check tokens, because they may be on another host.
     pub fn of_files(keys: &BrokerConfig) -> anyhow::Result<Self> {
         let with_tls =
             keys.listeners.iter().filter_map(|one| Some((one.name.clone(), one.security.tls.clone()?)));

@@ -8,8 +8,9 @@
 //! - **Three pools.** Fetch requests, other frames of up to [`ORDINARY_BYTES`] and longer ones use separate
 //!   pools. Without the first one, producers with acks=all could hold all memory while they wait for a
 //!   follower whose Fetch request waits for memory.
-//! - **Quotas.** Partially received frames use at most 3/4 of the open part of a pool, those of one address
-//!   1/2, and a single one 1/4. Beyond that a frame needs an assured piece, as if the open part were full.
+//! - **Quotas.** Partially received frames use at most 3/4 of the open part of a pool. The frames of one
+//!   address use at most 1/2, and a single frame 1/4. Beyond that a frame needs an assured piece, as if the
+//!   open part were full.
 //! - **No deadlock** between partially received frames: see [`ketcd_base::types::memory`]. The deadline of a
 //!   frame bounds how long it holds an assured piece, and the time limits of the handler bound its request.
 //! - **Slow frames time out earlier** while other connections wait for memory.

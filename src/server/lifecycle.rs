@@ -125,7 +125,7 @@ impl BoundServer {
 
     /// Starts the data threads and serves `service`.
     ///
-    /// Fails as [`BoundServer::listen`], and if a thread cannot be started. Everything is stopped then.
+    /// Fails if a socket cannot listen, or if a thread cannot be started. Everything is stopped then.
     pub fn serve(self, service: Arc<dyn Service>) -> Result<Server, ServerError> {
         self.listen()?;
         let Self { options, listeners, mut sockets } = self;

@@ -135,7 +135,7 @@ fn addresses_of(options: &ListenerOptions) -> Result<Vec<SocketAddr>, ServerErro
     Ok(addresses)
 }
 
-/// Listens on `address`. Otherwise as [`reserve`].
+/// Binds `address` with [`reserve`], and listens on it with queue size `backlog`. Errors include the address.
 pub(super) fn open(address: SocketAddr, backlog: i32) -> Result<TcpListener, (SocketAddr, io::Error)> {
     let socket = reserve(address)?;
     SockRef::from(&socket).listen(backlog).map_err(|error| (address, error))?;

@@ -1,5 +1,5 @@
 //! Decides whether the connections that carry records share one data thread, and whether the cores are full.
-//! Pure.
+//! This module does no I/O.
 //!
 //! A small batch passes the connections of its producer, its followers and its consumers. Each has a few
 //! microseconds of work, which is less than it costs to wake another thread and to fill the caches of its

@@ -284,7 +284,7 @@ impl World {
             _ => ClientKind::Latest,
         };
         let op = self.id();
-        // Half of the reads go to any replica, like those of consumers in its zone.
+        // Half of the reads go to any replica, as when consumers read from a replica in their zone.
         let is_near = matches!(kind, ClientKind::Read { .. }) && op.is_multiple_of(2);
         let to = if is_near { asked } else { to };
         self.clients.begin(op, client, partition, kind, self.checker.cuts(partition));

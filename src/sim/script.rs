@@ -137,7 +137,8 @@ impl World {
         }
     }
 
-    /// As [`World::heal`], but failed log directories stay failed.
+    /// Ends the faults of the network and of etcd, ends pauses, and starts dead brokers. Unlike with
+    /// [`World::heal`], failed log directories stay failed.
     pub fn heal_all_but_disks(&mut self) {
         self.net = CutConnections::default();
         self.rates = Rates { jitter: self.rates.jitter, ..Rates::default() };

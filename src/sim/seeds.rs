@@ -3,8 +3,8 @@
 //!
 //! | variable | means |
 //! |---|---|
-//! | `KETCD_SIM_SEEDS` | how many seeds `many_seeds_keep_every_invariant` runs (default: those of [`LATER_SEEDS`]) |
-//! | `KETCD_SIM_FROM` | its first seed; `every_seeded_bug_is_found` searches from there, not at the known seeds |
+//! | `KETCD_SIM_SEEDS` | how many seeds `many_seeds_keep_every_invariant` runs (default: [`LATER_SEEDS`]) |
+//! | `KETCD_SIM_FROM` | its first seed; `every_seeded_bug_is_found` starts there, not at the known seeds |
 //! | `KETCD_SIM_SEED` | one seed, with its trace |
 //! | `KETCD_SIM_BUG` | seeds this bug ([`Mutation`]) |
 

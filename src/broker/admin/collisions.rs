@@ -1,4 +1,4 @@
-//! Refuses the name of a new topic if it is too similar to that of another one.
+//! Refuses the name of a new topic if it is too similar to the name of another topic.
 
 use std::ops::Bound;
 

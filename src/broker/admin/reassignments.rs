@@ -41,7 +41,8 @@ impl Admin {
         self.reassign_by(requests, timeout, who, decide).await
     }
 
-    /// As [`Admin::reassign`], with the changes that `decide` returns.
+    /// Begins or cancels reassignments, each independently, by writing the change that `decide` returns for
+    /// each request. Returns the results in the order of `requests`.
     pub(crate) async fn reassign_by(
         &self,
         requests: &[Reassign],

@@ -76,8 +76,8 @@ impl Permissions {
         is_allowed
     }
 
-    /// As [`Permissions::allows`], but records no denial: the client has not requested the operation, or
-    /// another permission can replace it.
+    /// Whether the client may do `operation` on a resource. Unlike [`Permissions::allows`], this records no
+    /// denial: the client has not requested the operation, or another permission can replace it.
     fn allows_quietly(&self, operation: Operation, kind: ResourceType, name: &str) -> bool {
         self.ask(|config, client| config.allows(&self.image.acls, client, operation, kind, name))
     }
@@ -98,8 +98,8 @@ impl Permissions {
         self.allows(operation, ResourceType::Cluster, CLUSTER)
     }
 
-    /// As [`Permissions::cluster`], but records no denial, because a permission on another resource can
-    /// replace it.
+    /// Whether the client may do `operation` on the cluster. Unlike [`Permissions::cluster`], this records no
+    /// denial, because a permission on another resource can replace it.
     pub fn whole_cluster(&self, operation: Operation) -> bool {
         self.allows_quietly(operation, ResourceType::Cluster, CLUSTER)
     }
@@ -114,8 +114,8 @@ impl Permissions {
         self.allows_quietly(Operation::Describe, ResourceType::Topic, name)
     }
 
-    /// As [`Permissions::topic`], for a topic with this id. True if no topic has it: the handler then
-    /// responds that the id is unknown.
+    /// Whether the client may do `operation` on the topic with this id. Returns true if no topic has the id:
+    /// the handler then responds that the id is unknown.
     pub fn topic_by_id(&self, operation: Operation, id: TopicId) -> bool {
         self.image.topics.get(&id).is_none_or(|topic| self.topic(operation, topic.name.as_str()))
     }

@@ -90,7 +90,8 @@ impl Links {
         self.peers.lock().get(&id)?.report
     }
 
-    /// As [`Links::report_of`], if that report has only just arrived, or at most `extra_time` earlier.
+    /// Returns the last report of a broker, if that broker has responded within `REPORT_AGE_MAX` plus
+    /// `extra_time`.
     pub fn recent_report_of(&self, id: BrokerId, extra_time: Duration) -> Option<LinkReport> {
         let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX + extra_time);
         if self.to(id).has_responded_since(since) { self.report_of(id) } else { None }

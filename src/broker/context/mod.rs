@@ -218,7 +218,8 @@ impl BrokerContext {
         })
     }
 
-    /// As [`Self::not_leader_error_by_id`], by name.
+    /// Returns the `NotLeader` error, with the current leader, for a partition without a replica on this
+    /// broker. The topic is given by name. Returns `None` if the partition does not exist.
     pub fn not_leader_error(&self, topic: &str, index: i32) -> Option<PartitionError> {
         let id = *self.image().topic_names.get(topic)?;
         self.not_leader_error_by_id(id, index)

@@ -58,7 +58,8 @@ pub(crate) fn shares_rack(locations: &Locations, state: &PartitionImage) -> bool
     locations.share_rack_needlessly(&original_replicas(state))
 }
 
-/// The same for a node.
+/// Whether replicas share a node needlessly. A replica that is being added does not count, because it lacks
+/// records.
 pub(crate) fn shares_node(locations: &Locations, state: &PartitionImage) -> bool {
     locations.moves_to_other_nodes(&original_replicas(state)).next().is_some()
 }

@@ -180,7 +180,8 @@ impl<'a> Space<'a> {
         }
     }
 
-    /// Kafka's protocol names no file system, so all those of one size on one machine may be the same.
+    /// Whether two brokers may use the same disk. Kafka's protocol names no file system, so all file systems
+    /// of the same size on one machine may be the same.
     fn may_share_disk(&self, one: BrokerId, other: BrokerId) -> bool {
         let machine = |id| self.image.brokers.get(&id).map(|live| &live.boot_id);
         let sizes = |id| self.disks.get(&id).into_iter().flatten().map(|disk| disk.total_bytes);

@@ -164,7 +164,8 @@ impl Coordinators {
         partitions.into_iter().map(|(topic, index)| (topic.to_string(), index)).collect()
     }
 
-    /// The ranges of those of these partitions whose leaders respond.
+    /// Returns the offset range of each of `partitions`. A partition is left out if its leader does not
+    /// respond.
     pub async fn ranges(&self, partitions: &BTreeSet<(String, i32)>) -> BTreeMap<(String, i32), Range> {
         let image = self.cx.image();
         let mut remote: BTreeMap<BrokerId, Partitions> = BTreeMap::new();

@@ -35,7 +35,8 @@ pub(crate) async fn of_topic(peers: &Peers, topic: &TopicImage) -> Vec<DamagedRe
     damaged
 }
 
-/// Those of `partitions` whose preferred replica has damaged records that the leader can serve.
+/// Selects from `partitions` each partition whose preferred replica has damaged records that the leader can
+/// serve.
 pub(crate) async fn with_damaged_preferred(
     peers: &Peers,
     image: &ClusterImage,

@@ -1,5 +1,5 @@
 //! Tracks brokers that died recently or may be dead, and decides whether a response that names leaders waits
-//! for an election. Pure.
+//! for an election. This module does no I/O.
 //!
 //! A client that loses its connection to a leader requests the new leader from another broker within
 //! milliseconds. If the response names the old leader again, the client retries only after its own pause:

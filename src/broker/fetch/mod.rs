@@ -80,9 +80,9 @@ pub struct FetchParams<'a> {
     pub near: Option<(ClientMetadata<'a>, &'a ClusterImage)>,
     /// The topics that a consumer may read; `None`: all.
     pub permissions: Option<&'a Permissions>,
-    /// That of a consumer's connection.
+    /// The earliest time for the next fetch on a consumer's connection.
     pub pace: Option<&'a FetchPace>,
-    /// That of the connection.
+    /// Remembers the partition with which the next fetch on this connection begins.
     pub rotation: Option<&'a FetchRotation>,
 }
 

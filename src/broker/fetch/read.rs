@@ -97,7 +97,7 @@ impl<'a> Reader<'a> {
         self.partitions = fetched.len().max(1);
 
         if let Some(first) = self.params.rotation.and_then(FetchRotation::take_first) {
-            // This is rare, and its future would enlarge that of each fetch.
+            // This case is rare. Without the box, its future would enlarge the future of every fetch.
             Box::pin(self.read_rotated(&topics, fetched, &first, watching)).await;
         } else {
             self.read_in_order(&topics, fetched, watching).await;
@@ -208,7 +208,7 @@ impl<'a> Reader<'a> {
         mut step: Step,
     ) -> Result<(), FetchError> {
         if let Step::AwaitRole(source) = step {
-            // This is rare, and its future would enlarge that of each fetch.
+            // This case is rare. Without the box, its future would enlarge the future of every fetch.
             Box::pin(partition.ready_before(self.role_deadline())).await?;
             step = self.read_offsets(partition, one, source)?;
         }

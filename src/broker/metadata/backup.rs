@@ -211,8 +211,9 @@ fn time_in(name: &str) -> Option<Millis> {
     Millis::try_from(time.duration_since(SystemTime::UNIX_EPOCH).ok()?.as_millis()).ok()
 }
 
-/// Those of the times `taken`, in ascending order, whose states are not needed. For each of [`AGES`], the
-/// newest state that has reached it is needed, and the oldest one that will replace it.
+/// Returns the times in `taken` whose states are no longer needed. `taken` is in ascending order. For each of
+/// [`AGES`], two states are needed: the newest state that has reached that age, and the oldest state that
+/// will replace it.
 fn superfluous(taken: &[Millis], now: Millis) -> Vec<Millis> {
     let needed: BTreeSet<usize> = AGES
         .iter()

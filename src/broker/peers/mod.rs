@@ -145,8 +145,9 @@ impl<R: Request<Response: Send> + Sync> BrokerRequest for AtLatestVersion<R> {
     }
 }
 
-/// As [`AtLatestVersion`], for a request that makes the other broker wait for its replicas. With slow
-/// replicas, each attempt would fail within [`RESPONSE_TIMEOUT`].
+/// A request that makes the other broker wait for its replicas. It is sent in the newest version that both
+/// brokers know. It has more time than [`AtLatestVersion`] allows, because with slow replicas each attempt
+/// would exceed [`RESPONSE_TIMEOUT`].
 pub(super) struct ReplicatedWrite<R> {
     pub request: R,
     /// How long that broker waits.

@@ -1,4 +1,5 @@
-//! Decides whether a replica is far behind its leader, and so which worker fetches it. Pure.
+//! Decides whether a replica is far behind its leader, and so which worker fetches it. This module does no
+//! I/O.
 
 use std::time::Duration;
 

@@ -1,5 +1,5 @@
 //! The follower's side of a fetch session (KIP-227; Kafka's `FetchSessionHandler`): the first request names
-//! every partition, later ones only changes. Pure.
+//! every partition, and later requests name only changes. This module does no I/O.
 //!
 //! A request may be sent before the response to an earlier one arrives. Each partition therefore stores the
 //! number of the first request with its current position: responses to earlier requests do not apply to it.
@@ -151,7 +151,7 @@ fn add_partition(topics: &mut SmallVec<[FetchTopic; 1]>, topic: TopicId, asked: 
     }
 }
 
-/// As [`add_partition`], for a partition that leaves the session.
+/// Adds a partition that leaves the session to the forgotten topics of `request`.
 fn add_forgotten(request: &mut FetchRequest, topic: TopicId, index: i32) {
     match request.forgotten_topics.last_mut() {
         Some(last) if last.id == topic.uuid() => last.partitions.push(index),

@@ -27,7 +27,8 @@ impl Reports {
         self.cx.log_dirs.past_removals(partition).into_iter().map(report).collect()
     }
 
-    /// Those of all brokers that respond, the newest first. Any of them may have been a replica.
+    /// Returns the removals that brokers report for `partition`, the newest first. All brokers are asked,
+    /// because any of them may have been a replica. A broker that does not respond is left out.
     pub async fn removals(&self, partition: &TopicPartition) -> Vec<RemovalReport> {
         let peers = &self.restore.peers;
         let name = &REMOVALS.name_for(partition);

@@ -13,7 +13,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::Reports;
 
-/// Samples are taken at multiples of this, so that those of several brokers can be added.
+/// Samples are taken at multiples of this interval, so that the samples of several brokers can be added.
 const INTERVAL_MS: Millis = 5_000;
 const SAMPLES_MAX: usize = 120;
 const FLOWS: [Flow; 4] =

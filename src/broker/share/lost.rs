@@ -19,7 +19,7 @@ const INTERVAL: Duration = Duration::from_secs(3);
 /// A check has the same result as long as this stays the same.
 #[derive(PartialEq, Eq)]
 struct CheckedState {
-    /// Those of the partitions of the state topic.
+    /// The leader epochs of the partitions of the state topic.
     leader_epochs: Vec<LeaderEpoch>,
     groups: BTreeMap<Name, Arc<Partitions>>,
 }

@@ -1,4 +1,4 @@
-//! Delivers records to share groups. The decisions are those of
+//! Delivers records to share groups. The decisions are made by
 //! [`SharePartition`](ketcd_coordinator::share::partition::SharePartition).
 //!
 //! A request enters its session ([`sessions`]), which names the partitions. [`request`] applies the

@@ -35,7 +35,7 @@ pub struct ShareRequest<'a> {
     pub connection: &'a ShareConnection,
 }
 
-/// The limits of a fetch, after those of the broker and of quotas.
+/// The limits of a fetch, after the broker's own limits and the quotas were applied.
 #[derive(Debug, Clone, Copy)]
 pub struct Limits {
     pub max_wait: Duration,
@@ -60,7 +60,8 @@ impl PartitionResponses {
             .or_insert_with(|| ShareFetchPartition { index: id.1, ..ShareFetchPartition::default() })
     }
 
-    /// As [`PartitionResponses::partition`], with the leader that `error` names.
+    /// Returns the response for a partition, which is added if it is missing. If `error` names a leader, the
+    /// response gets it as the current leader.
     pub(super) fn failed(&mut self, id: PartitionId, error: FetchError) -> &mut ShareFetchPartition {
         let partition = self.partition(id);
         if let Some((leader, epoch)) = error.leader {
@@ -86,7 +87,8 @@ impl RequestTimes {
 }
 
 impl ShareGroups {
-    /// Errors: those of the session.
+    /// Applies the acknowledgements of a request, and fetches records if it asks for them. Only an error of
+    /// the share session fails the whole request.
     pub async fn share(&self, asked: ShareRequest<'_>) -> Result<PartitionResponses, ErrorCode> {
         let began = tokio::time::Instant::now();
         let write_timeout = self.cx.broker_config().groups.share.write_timeout;
@@ -126,7 +128,8 @@ impl ShareGroups {
         entered.map(|_| responses)
     }
 
-    /// As [`ShareGroups::share_source`], if the client may read the topic.
+    /// Returns the partition, which this broker must lead, with its share partition, or `None` until the
+    /// share partition is loaded. Fails with TOPIC_AUTHORIZATION_FAILED if the client may not read the topic.
     pub(super) fn readable_source(
         &self,
         asked: &ShareRequest<'_>,
@@ -139,7 +142,8 @@ impl ShareGroups {
         self.share_source(held)
     }
 
-    /// As [`ShareGroups::readable_source`], and waits for the load.
+    /// Waits until the share partition is loaded, and returns it with its partition. This broker must lead
+    /// the partition, and the client must be allowed to read the topic.
     async fn loaded_source(
         &self,
         asked: &ShareRequest<'_>,

@@ -69,7 +69,7 @@ pub(super) struct Session {
 
 #[derive(Default)]
 struct State {
-    /// That of the next request.
+    /// The session epoch that the next request must have.
     epoch: i32,
     partitions: BTreeMap<PartitionId, Arc<CachedPartition>>,
     /// These are not fetched, and stay as long as the session has locks in them.
@@ -131,12 +131,12 @@ impl CachedPartition {
         PartitionKey { topic: TopicKey::Id(self.slot.key.topic), index: self.slot.key.index }
     }
 
-    /// Whether the outcome of a read differs from that of the previous one.
+    /// Whether the outcome of a read differs from the outcome of the previous read.
     pub fn is_new(&self, error: ErrorCode) -> bool {
         self.last_error.load(Ordering::Relaxed) != error.code()
     }
 
-    /// As [`CachedPartition::is_new`], and notes the outcome.
+    /// Stores the outcome of a read, and returns whether it differs from the outcome of the previous read.
     pub fn note(&self, error: ErrorCode) -> bool {
         self.last_error.swap(error.code(), Ordering::Relaxed) != error.code()
     }

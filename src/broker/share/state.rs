@@ -77,7 +77,8 @@ impl ShareGroups {
         }
     }
 
-    /// As [`ShareGroups::ask_once`], and again while no coordinator responds.
+    /// Asks the coordinator of a share partition. After a retriable error it asks again, until
+    /// [`RESPONSE_TIMEOUT`] has passed or this broker stops.
     async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, request: Q) -> Q::Response {
         let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
         let mut pause = PAUSE;

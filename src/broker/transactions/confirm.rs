@@ -74,14 +74,15 @@ impl Transactions {
 
     /// Sends `add` to its coordinator, in a request that begins after this call (rule T2).
     ///
-    /// Errors: that of the coordinator; COORDINATOR_NOT_AVAILABLE if it cannot be reached.
+    /// Fails with the coordinator's error, or with COORDINATOR_NOT_AVAILABLE if the coordinator cannot be
+    /// reached.
     pub async fn add_to_transaction(self: &Arc<Self>, add: AddToTransaction) -> Result<(), ErrorCode> {
         let AddToTransaction { id, producer, verify_only, partitions } = add;
         let queue = QueueId { id, producer, verify_only, runtime: Handle::current().id() };
         let (result, received) = oneshot::channel();
 
         if self.checks.push(queue.clone(), Check { partitions, result }) {
-            // This task runs after those of the other partitions in the same Produce request.
+            // This task runs after the tasks of the other partitions in the same Produce request.
             let this = Arc::clone(self);
             task::spawn(async move {
                 while let Some(checks) = this.checks.take(&queue) {

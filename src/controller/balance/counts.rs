@@ -1,4 +1,4 @@
-//! Evens out the number of replicas of the brokers, and as far as possible that of each topic.
+//! Evens out the number of replicas per broker, in total and as far as possible for each topic.
 
 use std::collections::binary_heap::PeekMut;
 use std::collections::{BTreeMap, BinaryHeap};

@@ -38,8 +38,9 @@ impl Contents {
 }
 
 impl Draft<'_> {
-    /// As [`Draft::even_replicas`], with as many copies. Which replicas should move depends on where all
-    /// moves lead, so it plans ahead.
+    /// Evens out the number of replicas per broker, and chooses the replicas to move by their size. It needs
+    /// as many copies as [`Draft::even_replicas`]. Which replicas should move depends on where all moves
+    /// lead, so it plans ahead.
     pub(super) fn even_replicas_by_size(&mut self) {
         let mut ahead = Self { most: usize::MAX, ..self.clone() };
         let mut steps = Vec::new();

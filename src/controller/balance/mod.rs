@@ -1,4 +1,4 @@
-//! Computes reassignments that balance replicas and leaders over the brokers. Pure.
+//! Computes reassignments that balance replicas and leaders over the brokers. This module does no I/O.
 //!
 //! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks and
 //! then nodes as possible, even out the number of replicas, then their bytes, then the number of preferred
@@ -59,7 +59,7 @@ pub struct PartitionAssignment {
     pub partition: i32,
     /// Its replicas in preference order; during a reassignment, the target.
     pub replicas: Vec<BrokerId>,
-    /// Those of its replicas that the controller has moved automatically.
+    /// The replicas of this partition that the controller has moved automatically.
     pub substitutes: Vec<Substitute>,
     /// It is being reassigned: its replicas count, and the plan does not change them.
     pub is_moving: bool,
@@ -114,8 +114,8 @@ impl Plan {
 pub enum Goal {
     /// Only move replicas away from leaving brokers.
     Leave,
-    /// The same for brokers that are gone. A replica in the rack of another one is better than none, if only
-    /// that rack has room.
+    /// Only move replicas away from brokers that are gone. If only the rack of another replica has room, the
+    /// replica moves there, because that is better than a missing replica.
     Replace,
     /// Also balance all brokers. No replica moves only because it shares a node.
     Even,

@@ -38,12 +38,14 @@ impl Access {
         self.quietly(|permissions| permissions.allows(Operation::Describe, kind, name))
     }
 
-    /// As [`Access::sees`], for one of many topics.
+    /// Whether the client may describe a topic that it has not asked for, such as in a list of all topics. A
+    /// denial is not logged.
     pub fn sees_topic(&self, name: &str) -> bool {
         self.quietly(|permissions| permissions.sees_topic(name))
     }
 
-    /// As [`Access::may`], but logs nothing.
+    /// Whether the client's permissions satisfy `has`, which is always true without an authorizer. Unlike
+    /// [`Access::may`], this logs nothing.
     pub fn quietly(&self, has: impl FnOnce(&Permissions) -> bool) -> bool {
         self.0.as_deref().is_none_or(|restricted| has(&restricted.permissions))
     }
@@ -76,7 +78,8 @@ impl Access {
         self.check(operation, ResourceType::Topic, name)
     }
 
-    /// As [`Access::topic`], for a topic that a request names or identifies. An unknown id is no error here.
+    /// Checks that the client may do `operation` on a topic that a request gives by name or by id. An unknown
+    /// id is no error here.
     pub fn topic_or_id(&self, operation: Operation, name: &str, id: TopicId) -> Result<(), ErrorCode> {
         if !name.is_empty() || id == TopicId::ZERO {
             return self.topic(operation, name);

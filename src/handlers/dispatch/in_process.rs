@@ -29,7 +29,8 @@ pub async fn connect(
     connect_as(broker, Login::of_this_broker(), Ipv4Addr::LOCALHOST.into(), client_id, timeout).await
 }
 
-/// As [`connect`], for a client with this login and address, to which the ACLs apply.
+/// Connects to `broker` within this process, as a client with this login and address, to which the ACLs
+/// apply. Handlers run on the caller's thread, while it waits for the response.
 pub async fn connect_as(
     broker: &Arc<Broker>,
     login: Login,

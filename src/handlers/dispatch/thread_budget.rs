@@ -16,7 +16,8 @@ pub struct ThreadBudget {
 }
 
 impl ThreadBudget {
-    /// To be called before each batch. `cpu_time` is that of the calling thread.
+    /// Whether the budget is used up. Call this before each batch. `cpu_time` returns the CPU time of the
+    /// calling thread.
     pub fn is_used_up(&mut self, cpu_time: impl FnOnce() -> Duration) -> bool {
         self.batches += 1;
         if !self.is_used_up && self.batches.is_multiple_of(BATCHES_PER_READING) {

@@ -310,7 +310,8 @@ fn refuse(code: ErrorCode, message: &'static str) -> MaybeFuture<AppendOutcome> 
     MaybeFuture::Ready(Err(error_response(&ApiError::new(code, message))))
 }
 
-/// Adds the start of the partition, which lies before that of its log if the bucket has earlier records.
+/// Converts the result of an append, and sets its log start offset to the start of the partition. The
+/// partition starts before its local log if the bucket has earlier records.
 fn outcome_of(appended: Appended, partition: &Partition) -> AppendOutcome {
     let mut info = appended.map_err(|error| {
         let is_of_log = matches!(error, PartitionError::Append(_));

@@ -108,8 +108,8 @@ pub(super) fn error_response(error: &ApiError) -> Box<PartitionResponse> {
     })
 }
 
-/// As [`error_response`], with what the client should know: the leader that it should use (KIP-951), or the
-/// records that the log refused.
+/// Builds the response for a partition that failed, with what the client should know: the leader that it
+/// should use (KIP-951), or the records that the log refused.
 pub(super) fn partition_error_response(error: PartitionError) -> Box<PartitionResponse> {
     let mut response = match errors::of_partition(&error) {
         // Programs search for Kafka's sentences.

@@ -1,4 +1,4 @@
-//! What differs between two states of a cluster's metadata, by their values. Pure.
+//! Finds the values that differ between two states of a cluster's metadata. This module does no I/O.
 //!
 //! `ketcd meta restore` prints these differences, and brokers search them for changes that etcd has lost
 //! ([`crate::restore::history`]). Leaders and replicas are not among them: after a restore, the logs decide

@@ -1,5 +1,5 @@
-//! The metadata that a broker has in memory, as a backup. Fields that only later versions define are missing,
-//! except those of partitions.
+//! Turns the metadata that a broker has in memory into a backup. Fields that only later versions define are
+//! missing from it, except in partition records.
 
 use ketcd_base::types::{BrokerEpoch, Millis, checksum};
 use serde::de::DeserializeOwned;

@@ -1,4 +1,5 @@
-//! Backups of a cluster's metadata: its keys without those of running processes, in one file.
+//! Backups of a cluster's metadata. A backup is one file with the cluster's keys, except the keys of running
+//! processes.
 //!
 //! `ketcd meta backup` writes one, and every broker keeps one in its first log directory ([`FILE_NAME`]), so
 //! that the metadata survives the loss of etcd: see also [`changes`]. Metadata that comes from another system
@@ -171,8 +172,8 @@ impl Backup {
         }
     }
 
-    /// With earlier owners, for example, `--prune` would delete what was released since. `image` is that of
-    /// this backup.
+    /// Takes the keys that a restore never rolls back from `present`. With the earlier owners of an object,
+    /// for example, `--prune` would delete what was released since. `image` is the image of this backup.
     fn keep_keys_that_never_roll_back(&mut self, image: &ClusterImage, present: &ClusterImage) {
         // A bucket knows the generations of its tiers better than an etcd that may have gone back.
         let is_tier = |key: &Key| matches!(key, Key::Config(ConfigEntity::Tier(_)));
@@ -196,7 +197,7 @@ impl Backup {
     }
 
     /// No restore brings back records that have expired during an outage of the store. A leader that does not
-    /// know of them would take the gap for a lost manifest (rule R7). `image` is that of this backup.
+    /// know of them would take the gap for a lost manifest (rule R7). `image` is the image of this backup.
     fn keep_expired_ends(&mut self, image: &ClusterImage, present: &ClusterImage) {
         if image.is_restored_from_bucket() {
             return;
@@ -329,8 +330,8 @@ impl Backup {
         apply::from_snapshot(&relative(), &entries, self.revision.max(1)).image
     }
 
-    /// As [`Backup::image`], with only the keys that are newer here than in `image`, and what belongs to
-    /// them. Comparing costs less than building the rest.
+    /// Builds an image of only the keys that are newer in this backup than in `image`, and of what belongs to
+    /// them. Comparing the keys costs less than building the whole image with [`Backup::image`].
     pub(super) fn image_above(mut self, image: &ClusterImage) -> ClusterImage {
         let keys = relative();
         let mut newer = BTreeSet::from([name_of(&Key::Cluster)]);

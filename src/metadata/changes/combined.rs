@@ -34,8 +34,8 @@ type Step = (TopicId, DeletionStep);
 type Sent = (GuardedTxn, Result<TxnOutcome, MetadataError>);
 
 impl EtcdContext {
-    /// As [`EtcdContext::change`] of the key of each topic, but several topics may get the same revision. No
-    /// topic may be given twice.
+    /// Changes the key of each topic as `decide` says. Unlike with [`EtcdContext::change`], several topics
+    /// may get the same revision. No topic may be given twice.
     pub(super) async fn change_topics(
         &self,
         steps: &[Step],

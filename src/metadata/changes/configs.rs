@@ -23,7 +23,8 @@ impl Metadata {
     /// Replaces the dynamic configuration of `entity` with the result of `change` on the current one. After a
     /// conflict with another writer, `change` is called again. A topic must exist; other entities need not.
     ///
-    /// Errors: that of `change`; else as [`Metadata::create_topic`].
+    /// Fails with the error of `change`, or for the reasons that [`Metadata::create_topic`] gives for all
+    /// changes.
     pub async fn alter_config<E: From<MetadataError> + Send + 'static>(
         &self,
         entity: ConfigEntity,
@@ -52,7 +53,8 @@ impl Metadata {
         .await
     }
 
-    /// As [`Metadata::alter_config`], for the ACLs of a resource.
+    /// Replaces the ACLs of `resource` with the result of `change` on its current ACLs. After a conflict with
+    /// another writer, `change` is called again.
     pub async fn alter_acls(
         &self,
         resource: ResourcePattern,
@@ -109,7 +111,7 @@ fn of_topic(
     Ok(match (tiered, now.image.topic_names.get(name)) {
         ((false, true), _) => Decision::Write(tiers::with_levels(txn, &now.keys, &now.image)?),
         ((true, false), Some(id)) => {
-            // The name must still be that of this id.
+            // The name must still belong to the topic with this id.
             let txn = txn.when(Guard::ChangedBefore(by_name, now.image.revision + 1));
             Decision::Write(tiers::end_generation(txn, &now.keys, &now.image, *id))
         }

@@ -1,11 +1,11 @@
 //! Changes of the cluster's metadata, one file per kind.
 //!
 //! Each change reads the value of one key, decides, and writes one transaction that requires this key as it
-//! was read ([`EtcdContext::change`]). The decisions are pure.
+//! was read ([`EtcdContext::change`]). The functions that decide do no I/O.
 //!
-//! Changes of the same key do not make each other fail. Those of one broker are serialized. One that loses
-//! against another broker is decided again without a limit: each such conflict means that another change has
-//! succeeded.
+//! Changes of the same key do not make each other fail. Each broker serializes its own changes of a key. A
+//! change that loses against another broker is decided again without a limit: each such conflict means that
+//! another change has succeeded.
 
 pub(super) mod audit;
 pub(super) mod brokers;

@@ -58,7 +58,7 @@ impl<'a> NewPartitions<'a> {
         }
     }
 
-    /// Those of `replicas` that are in sync from the start, in their order.
+    /// Returns the replicas that are in sync from the start, in the order of `replicas`.
     fn in_sync(&self, replicas: &[BrokerId]) -> impl Iterator<Item = ReplicaEntry> {
         let complete = replicas.iter().take(if self.logs_exist { 1 } else { replicas.len() });
         complete.filter_map(|id| self.running.iter().find(|entry| entry.id == *id).copied())

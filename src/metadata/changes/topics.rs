@@ -44,8 +44,8 @@ pub struct NewTopic {
 pub enum DeletionStep {
     /// The topic's name is free immediately; its value stays with `deleting` until [`DeletionStep::Finish`].
     Begin,
-    /// As [`DeletionStep::Begin`], but brokers keep the logs for this time, or until
-    /// [`DeletionStep::EndUndo`].
+    /// Begins a deletion that can be undone. The topic's name is free immediately, but brokers keep the logs
+    /// for this time, or until [`DeletionStep::EndUndo`].
     BeginWithUndo(Millis),
     /// The deletion can be undone, and this broker has kept its logs as strays: it is added to `kept_by`.
     Kept,
@@ -69,8 +69,9 @@ impl Metadata {
 
     /// Adds partitions `expected..`, with `added` as their replicas, to a topic that has exactly `expected`.
     ///
-    /// Errors: [`MetadataError::NotFound`], [`MetadataError::Conflict`] if it has another number of
-    /// partitions, and as [`Metadata::create_topic`].
+    /// Fails with [`MetadataError::NotFound`] if the topic does not exist, with [`MetadataError::Conflict`]
+    /// if it has another number of partitions, or for the reasons that [`Metadata::create_topic`] gives for
+    /// all changes.
     pub async fn create_partitions(
         &self,
         topic: TopicId,
@@ -80,8 +81,8 @@ impl Metadata {
         self.change(Key::TopicById(topic), move |now| extend(topic, expected, &added, None, now)).await
     }
 
-    /// As [`Metadata::create_partitions`], for partitions whose logs exist: see
-    /// [`NewTopic::adopts_logs_from`].
+    /// Adds partitions whose logs already exist (see [`NewTopic::adopts_logs_from`]) to a topic that has
+    /// exactly `expected` partitions. `added` lists the replicas of each new partition.
     pub async fn adopt_partitions(
         &self,
         topic: TopicId,

@@ -68,7 +68,7 @@ pub struct Served<T> {
 pub struct KeepAlive {
     requests: LeaseKeeper,
     responses: LeaseKeepAliveStream,
-    /// That of its connection.
+    /// Identifies the connection that this stream uses, for [`Connector::failed`].
     pub generation: u64,
 }
 
@@ -273,9 +273,9 @@ impl Connector {
         Ok(self.call_any_endpoint(call).await?.response)
     }
 
-    /// As [`Connector::call`], for a request that changes nothing. Such a request is safe to repeat, so it
-    /// also goes to the next endpoint after a timeout: one silent member must not fail a read that the others
-    /// can serve.
+    /// Sends a request that changes nothing. Such a request is safe to repeat, so unlike with
+    /// [`Connector::call`] it also goes to the next endpoint after a timeout: one silent member must not fail
+    /// a read that the others can serve.
     pub(crate) async fn query<T, F>(&self, call: impl Fn(Client) -> F + Send + Sync) -> Result<T, CallError>
     where
         T: Send + 'static,

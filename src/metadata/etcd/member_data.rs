@@ -85,7 +85,7 @@ fn is_unused(mut log: &[u8]) -> bool {
         let is_own = match record.kind {
             METADATA | HARD_STATE | CRC => true,
             ENTRY => term() == Some(1),
-            // Every log begins with an empty snapshot. That of a restored member has term 1.
+            // Every log begins with an empty snapshot. The snapshot of a restored member has term 1.
             SNAPSHOT => term() == Some(0),
             _ => false,
         };

@@ -127,8 +127,8 @@ impl ClusterImage {
         Position { generation, restored_revision, revision }
     }
 
-    /// The `mod_revision` of a key that outlives processes, if it exists. That of a partition is 0 while it
-    /// has no record.
+    /// Returns the `mod_revision` of a key that outlives processes, if the key exists. The revision of a
+    /// partition is 0 while it has no partition record.
     pub fn revision_of(&self, key: &Key) -> Option<i64> {
         match key {
             Key::TopicById(id) => self.topics.get(id).map(|topic| topic.mod_revision),
@@ -191,7 +191,7 @@ impl ClusterImage {
         Arc::make_mut(self.topics.get_mut(&topic)?).partitions.get_mut(usize::try_from(index).ok()?)
     }
 
-    /// Every partition with its topic and its index, except those of topics that are being deleted.
+    /// Returns every partition with its topic and its index. Topics that are being deleted are left out.
     pub fn partitions(&self) -> impl Iterator<Item = (&TopicImage, i32, &PartitionImage)> {
         let topics = self.topics.values().filter(|topic| !topic.deleting);
         topics
@@ -209,8 +209,8 @@ impl ClusterImage {
         self.topic_by_id(id).is_none() && self.undo(id).is_none()
     }
 
-    /// As [`ClusterImage::is_gone`], but not for a topic that may only have vanished in an accident, and
-    /// whose logs an operator can adopt.
+    /// Whether the topic is known to be deleted for good. Unlike [`ClusterImage::is_gone`], this is false for
+    /// a topic that may only have vanished in an accident, and whose logs an operator can adopt.
     pub fn is_known_as_deleted(&self, id: TopicId) -> bool {
         let had_accident =
             self.restored_revision != 0 || self.restore_generation != 0 || !self.held.is_empty();

@@ -54,8 +54,8 @@ impl fmt::Display for ConfigEntity {
     }
 }
 
-/// One of the things that `ketcd apply` remembers. Its name is that of its key in etcd, and of its resource
-/// in DescribeConfigs.
+/// One of the things that `ketcd apply` remembers. Its name also names its key in etcd and its resource in
+/// DescribeConfigs.
 ///
 /// Brokers pass the claims on as they are stored, and `ketcd apply` decodes them. So a broker loses no field
 /// of a later version.

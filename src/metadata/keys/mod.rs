@@ -82,8 +82,8 @@ impl Key {
         )
     }
 
-    /// Whether a restore keeps the newer value: that of the owners of an object that `ketcd apply` manages,
-    /// or of a tier's generation.
+    /// Whether a restore keeps the newer value of this key. That is the case for the owners of an object that
+    /// `ketcd apply` manages, and for a tier's generation.
     pub fn is_never_rolled_back(&self) -> bool {
         matches!(self, Self::Config(ConfigEntity::Applied(name)) if *name != Applied::Progress)
             || matches!(self, Self::Config(ConfigEntity::Tier(_)))

@@ -54,8 +54,8 @@ pub struct HeldValue {
     pub what: Vec<String>,
     /// The file with the newer metadata, and its broker.
     pub source: String,
-    /// The key is that of a topic that the restored metadata lacks. Brokers do not create it again by
-    /// themselves.
+    /// Whether the key belongs to a topic that the restored metadata lacks. Brokers do not create that topic
+    /// again by themselves.
     #[serde(default)]
     pub keeps_name_free: bool,
 }

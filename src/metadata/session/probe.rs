@@ -36,7 +36,7 @@ pub(crate) async fn run(connector: &Connector, keys: &Keys, session: &Session) {
         // A lost packet blocks its whole connection, on which small changes could still succeed.
         let separate = connector.with_own_connection();
 
-        // One failure may be that of a single member, or the first slow response.
+        // A single failure may be caused by just one member of etcd, or be the first slow response.
         if probe(&separate, keys).await.is_err() {
             while let Err(error) = probe(&separate, keys).await {
                 session.note_unreachable(Traffic::Requests, &error.to_string());
@@ -48,8 +48,8 @@ pub(crate) async fn run(connector: &Connector, keys: &Keys, session: &Session) {
     }
 }
 
-/// On request, gives up the session if only small requests reach etcd (rule L17). `connector` is that of the
-/// renewals: a new connection would need large packets for TLS.
+/// On request, gives up the session if only small requests reach etcd (rule L17). `connector` is the
+/// connector that renews the lease, because a new connection would need large packets for TLS.
 pub(super) async fn resign_on_request(connector: &Connector, keys: &Keys, session: &Session) {
     loop {
         session.large_requests_doubted.notified().await;

@@ -1,4 +1,4 @@
-//! A partition's record in an image, and changes of it. Pure.
+//! Refers to a partition record in an image, and builds changes of that record. This module does no I/O.
 
 use ketcd_base::types::TopicId;
 use ketcd_base::types::mutation::{Mutation, mutated};
@@ -43,7 +43,8 @@ impl<'i> PartitionRef<'i> {
             .flatten()
     }
 
-    /// As [`PartitionRef::change`], also for a record that comes from a backup of etcd.
+    /// Creates a change of the partition record. Unlike [`PartitionRef::change`], this also accepts a record
+    /// that comes from a backup of etcd. Returns `None` if the partition does not exist.
     pub fn change_restored(
         self,
         preconditions: Vec<Precondition>,

@@ -149,8 +149,8 @@ impl Leader {
             now: shared.now.get(),
         };
         match fence.check_claim(&shared.store, has_manifest, expected, planner).await {
-            // A log that is shorter than that of the last leader cannot tell that these records have expired.
-            // An operator can.
+            // A leader whose log is shorter than the last leader's log cannot tell that these records have
+            // expired. An operator can tell.
             Err(TierError::Gap(end)) if index(end) <= shared.expired_end.get() => trim(fence, end),
             checked => checked?,
         }

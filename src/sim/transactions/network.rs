@@ -35,7 +35,7 @@ pub struct Produce {
 #[derive(Debug, Clone)]
 pub struct Offsets {
     pub commit: TransactionOffsetCommit,
-    /// As [`Produce::add`].
+    /// Confirms that the group's offsets partition belongs to the transaction, or adds it.
     pub add: AddToTransaction,
 }
 

@@ -1,5 +1,5 @@
-//! Runs many seeds, replays one seed, and searches for seeded bugs. The variables are those of the simulated
-//! cluster.
+//! Runs many seeds, replays one seed, and searches for seeded bugs. These tests read the same `KETCD_SIM_*`
+//! environment variables as the tests of the simulated cluster.
 
 use std::ops::Range;
 

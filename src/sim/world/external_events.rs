@@ -102,7 +102,8 @@ impl World {
         });
     }
 
-    /// Removes a copy once it has registered: the checker would take its logs for those of the original.
+    /// Removes a copy of a broker once it has registered, because the checker would mistake the copy's logs
+    /// for the original's logs.
     pub(super) fn look_at_copy(&mut self, id: BrokerId) {
         let registered = self.nodes[&id].process.as_ref().is_some_and(|process| process.held().is_some());
         if id == COPY && registered && self.chaos.is_some() {

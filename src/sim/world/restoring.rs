@@ -101,7 +101,8 @@ impl World {
         logs
     }
 
-    /// The logs that `candidate` would learn if it asked for those of its partitions without a leader.
+    /// Returns the logs that `candidate` would learn of if it asked the brokers about each of its partitions
+    /// without a leader.
     pub(super) fn leaderless_logs(&self, candidate: BrokerId) -> BTreeMap<i32, ComparedLogs> {
         let logs_of = |partition: i32| {
             // A process on a copied disk is not registered, so no candidate asks it.

@@ -1,4 +1,4 @@
-//! Chooses the moves of one round. Pure.
+//! Chooses the moves of one round. This module does no I/O.
 
 use std::collections::BTreeSet;
 

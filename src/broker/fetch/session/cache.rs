@@ -21,7 +21,8 @@ use crate::fetch::Fetches;
 /// A session that was not used for this time is removed (Kafka's
 /// `min.incremental.fetch.session.eviction.ms`).
 pub const UNUSED: Duration = Duration::from_secs(120);
-/// As [`UNUSED`], while new sessions do not fit.
+/// While new sessions do not fit into the cache, a session is removed after it was unused for this time,
+/// instead of [`UNUSED`].
 pub const UNUSED_WHILE_FULL: Duration = Duration::from_secs(10);
 /// Interval of the search for unused sessions.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);

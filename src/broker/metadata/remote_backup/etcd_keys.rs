@@ -39,8 +39,8 @@ impl Writer {
             return Ok(());
         }
 
-        // ORDER: the entry would hide that the metadata is outdated, also that of a machine that was resumed
-        // from a snapshot.
+        // ORDER: the check comes first, because the new entry would hide that the metadata is outdated. The
+        // metadata can also be outdated because the machine was resumed from a snapshot.
         self.storage.store.doubt_metadata();
         self.storage.store.check().await?;
 

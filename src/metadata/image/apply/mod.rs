@@ -215,7 +215,7 @@ impl Builder<'_> {
     /// Takes the last readable value from the image before a full read. For partitions see
     /// [`Self::put_partition`].
     fn keep_last_readable(&mut self, key: &Key, create_revision: i64) {
-        // A key that was created since has no earlier value: that of its predecessor was deleted.
+        // A key that was created since has no earlier value: the value of its predecessor was deleted.
         let Some(known) = self.known.filter(|known| create_revision <= known.events_revision) else {
             return;
         };
@@ -289,7 +289,7 @@ impl Builder<'_> {
         }
     }
 
-    /// `restored_revision`: that of the image before.
+    /// Completes the image. `restored_revision` is the value that the previous image had in that field.
     fn finish(mut self, events_revision: i64, revision: i64, restored_revision: i64) -> Applied {
         if self.image.restored_revision != restored_revision {
             self.image.forget_restored_leaders();

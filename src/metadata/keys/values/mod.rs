@@ -140,10 +140,10 @@ pub struct BrokerImage {
     pub node: Option<String>,
     /// Directory ids of its `log.dirs`.
     pub directories: Vec<Uuid>,
-    /// Those of `directories` that take no records: they failed, or their disks are full.
+    /// The ids in `directories` that take no records, because the directory failed or its disk is full.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline_directories: Vec<Uuid>,
-    /// Those of `directories` that get no new replicas (`cordoned.log.dirs`, KIP-1066).
+    /// The ids in `directories` that get no new replicas (`cordoned.log.dirs`, KIP-1066).
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub cordoned_directories: Vec<Uuid>,
     /// Version of ketcd.
@@ -399,7 +399,8 @@ pub struct PartitionImage {
 /// gets no write for those.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierOffsets {
-    /// That of the topic's tier. Earlier versions keep these offsets when they change `manifest_in`.
+    /// The generation of the topic's tier that these offsets belong to. Earlier versions keep these offsets
+    /// when they change `manifest_in`.
     pub generation: u32,
     /// The newest manifest ends here or later.
     pub copied_end: Offset,
@@ -430,7 +431,8 @@ impl PartitionImage {
         noted.unwrap_or(TierOffsets { generation, ..TierOffsets::default() })
     }
 
-    /// The substitutes among `replicas`, which are those of this partition before or after its reassignment.
+    /// Returns the substitutes among `replicas`, which lists this partition's replicas before or after its
+    /// reassignment.
     pub fn substitutes(&self, replicas: &[BrokerId]) -> impl Iterator<Item = Substitute> {
         let is_current =
             |displaced: &&OriginalAssignment| self.replicas.iter().all(|id| displaced.replicas.contains(id));
