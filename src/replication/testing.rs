@@ -51,8 +51,8 @@ pub fn ids(entries: &[ReplicaEntry]) -> Vec<i32> {
 }
 
 impl World {
-    /// Registers the brokers `replicas` at revisions 1, 2, ..., each with new data, and assigns the partition to them: it has no
-    /// record, the first one leads.
+    /// Registers the brokers `replicas` at revisions 1, 2, ..., each with new data, and assigns the partition
+    /// to them: it has no record, the first one leads.
     pub fn new(replicas: &[i32]) -> Self {
         let mut world = Self { image: ClusterImage::default(), revision: 0 };
         let isr: Vec<ReplicaEntry> = replicas.iter().map(|id| world.register(*id, false)).collect();

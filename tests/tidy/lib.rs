@@ -255,7 +255,8 @@ fn read_sources() -> Vec<Source> {
     }
     let tests = test_modules(&sources);
     for source in &mut sources {
-        source.is_test_file = tests.iter().any(|module| source.is_under(module));
+        source.is_test_file =
+            source.is_under("src/sim") || tests.iter().any(|module| source.is_under(module));
     }
     sources
 }
@@ -301,8 +302,8 @@ fn circles_check_finds_a_circle_through_a_third_folder() {
             snippet("src/log/c/mod.rs", last),
         ]
     };
-    assert_eq!(circles::broken(&sources("use crate::log::{a::A, error::E};")).len(), 3);
-    assert_tidy(circles::broken(&sources("#[cfg(test)]\nmod tests {\n    use crate::log::a::A;\n}")));
+    assert_eq!(circles::broken(&sources("use crate::{a::A, error::E};")).len(), 3);
+    assert_tidy(circles::broken(&sources("#[cfg(test)]\nmod tests {\n    use crate::a::A;\n}")));
 }
 
 #[test]

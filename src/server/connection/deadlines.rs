@@ -1,7 +1,7 @@
 //! The deadlines of a connection, with one timer per connection instead of one per request.
 //!
-//! Extending a deadline is free: the timer still fires at the old one, and the connection then sets the next. Only an
-//! earlier deadline resets the timer.
+//! Extending a deadline is free: the timer still fires at the old one, and the connection then sets the next.
+//! Only an earlier deadline resets the timer.
 
 use std::pin::Pin;
 use std::task::{Context, Poll};
@@ -28,7 +28,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// Wakes its task at a time of [`ketcd_base::types::Clock::elapsed`], or a little later.
 #[derive(Default)]
 pub(super) struct Timer {
-    /// The timer is exempt from tokio's cooperative budget. Otherwise a busy poll would not register it, and it would never fire.
+    /// The timer is exempt from tokio's cooperative budget. Otherwise a busy poll would not register it, and
+    /// it would never fire.
     timer: Option<Pin<Box<Unconstrained<Sleep>>>>,
     /// When it fires; `None` if not set, or if it has fired.
     at: Option<Duration>,
@@ -103,7 +104,8 @@ impl ConnectionTask {
         Some(since.saturating_add(self.shared.options.frame_time(*length, is_short)))
     }
 
-    /// Deadline for the client to read some of its responses: earlier if all clients together have too much unread data.
+    /// Deadline for the client to read some of its responses: earlier if all clients together have too much
+    /// unread data.
     fn unread_deadline(&self) -> Option<Duration> {
         let options = &self.shared.options;
         let since = self.unread_since?;
