@@ -1,10 +1,12 @@
 //! Chooses the brokers for the replicas of new partitions. It does no I/O.
 //!
-//! The preferred leaders are chosen first, in turn. Each follower then goes to a rack and a node that its
-//! partition does not use yet. If several brokers qualify, the one with the fewest replicas of the topic
-//! wins. For example, six partitions with three replicas give each of six brokers one leadership and three
-//! replicas. The caller chooses the first leader, so that topics with one partition do not all use the same
-//! broker.
+//! The preferred leaders are chosen first, round-robin. Each follower then goes, if possible, to a rack and a
+//! *node* (the machine of a broker) that its partition does not use yet. If several brokers qualify, the
+//! broker with the fewest replicas of the topic wins. The caller chooses the first leader, so that topics
+//! with one partition do not all use the same broker.
+//!
+//! For example, six partitions with three replicas give each of six brokers one leadership and three
+//! replicas.
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -25,31 +27,31 @@ impl Candidate {
     }
 }
 
-/// Why partitions cannot be placed. Clients get these messages, so they are Kafka's.
+/// Why partitions cannot be placed. Clients get these messages, so the wording is Kafka's.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum PlacementError {
-    /// Fewer than one partition requested.
+    /// The request asks for fewer than one partition.
     #[error("Number of partitions was set to an invalid non-positive value.")]
     InvalidPartitions {
-        /// The requested number.
+        /// The requested number of partitions.
         partitions: i32,
     },
-    /// A replication factor below one.
+    /// The request asks for a replication factor below one.
     #[error("Replication factor must be larger than 0, or -1 to use the default value.")]
     InvalidReplicationFactor {
-        /// The requested number.
+        /// The requested replication factor.
         replication_factor: i32,
     },
-    /// More replicas than brokers requested.
+    /// The request asks for more replicas than there are brokers.
     #[error(
         "Unable to replicate the partition {replication_factor} time(s): The target replication factor of \
          {replication_factor} cannot be reached because only {brokers} broker(s) are registered or some \
          brokers have all their log directories cordoned."
     )]
     NotEnoughBrokers {
-        /// The requested number.
+        /// The requested replication factor.
         replication_factor: i32,
-        /// Brokers that may take replicas.
+        /// The number of brokers that may take replicas.
         brokers: usize,
     },
 }
@@ -66,18 +68,20 @@ pub fn place(
 
 /// The brokers that take turns in getting the replicas of one topic, and what each of them has got so far.
 pub struct Round<'c> {
-    /// Neighbours are in different racks and on different nodes, as far as the numbers of brokers in the
-    /// racks and on the nodes allow.
+    /// One seat for each broker, ordered by rank. Within a rank, neighbouring seats are in different racks
+    /// and on different nodes, as far as the numbers of brokers in the racks and on the nodes allow.
     seats: Vec<Seat<'c>>,
 }
 
+/// One broker, and what it has got of this topic so far.
 struct Seat<'c> {
     broker: &'c Candidate,
-    /// A partition uses a broker only if it has all brokers of a lower rank already.
+    /// 0 for the brokers that were added first, and one more for each later [`Round::or_else`]. A partition
+    /// uses a broker only if it already has all brokers of a lower rank.
     rank: usize,
     replicas: usize,
     leaderships: usize,
-    /// The partitions that this broker leads, and whose followers are not chosen yet.
+    /// The number of new partitions that this broker leads, and whose followers are not chosen yet.
     unfilled: usize,
 }
 
@@ -86,8 +90,8 @@ impl<'c> Round<'c> {
         Self { seats: Vec::new() }.or_else(candidates)
     }
 
-    /// Adds brokers that get replicas only if the earlier ones are too few. They lead only if there are no
-    /// earlier ones.
+    /// Adds `reserves`, which get replicas only if the brokers that were added before are too few. A reserve
+    /// leads only if no broker was added before.
     pub fn or_else(mut self, reserves: &'c [Candidate]) -> Self {
         let rank = self.seats.last().map_or(0, |last| last.rank + 1);
         let by_node = alternating(reserves, |location| &location.node);
@@ -98,7 +102,8 @@ impl<'c> Round<'c> {
         self
     }
 
-    /// Counts the replicas that the topic has already, so that new ones go to the brokers with the fewest.
+    /// Counts the replicas of the topic's existing `partitions`, so that new replicas go to the brokers with
+    /// the fewest.
     pub fn beside<'p>(mut self, partitions: impl IntoIterator<Item = &'p [BrokerId]>) -> Self {
         for replicas in partitions {
             for seat in self.seats.iter_mut().filter(|seat| replicas.contains(&seat.broker.id)) {
@@ -109,8 +114,9 @@ impl<'c> Round<'c> {
         self
     }
 
-    /// Returns the replicas of each new partition, with the preferred leader first. Among equal brokers, the
-    /// one at position `start` leads first.
+    /// Returns the replicas of each new partition, with the preferred leader first. `start` may be any
+    /// number, and chooses among brokers that are equally suitable as leaders. It is an index into the
+    /// round's own order of the brokers that may lead, modulo their number.
     ///
     /// Errors: [`PlacementError`] if a number is invalid or there are too few brokers.
     pub fn place(
@@ -136,6 +142,8 @@ impl<'c> Round<'c> {
         Ok(turns.map(|(turn, leader)| self.fill(std::slice::from_ref(leader), replicas, turn)).collect())
     }
 
+    /// Chooses the leader of the next partition: the broker of rank 0 with the fewest leaderships, and then
+    /// with the fewest replicas. Ties are broken from the seat `start` on.
     fn next_leader(&mut self, start: usize) -> Option<&'c Candidate> {
         let first = start.checked_rem(self.seats.iter().filter(|seat| seat.rank == 0).count())?;
         let (before, from_first) = self.seats.split_at_mut(first);
@@ -148,8 +156,9 @@ impl<'c> Round<'c> {
         Some(seat.broker)
     }
 
-    /// Adds followers to the `current` replicas of a partition, until there are `replicas` or no broker is
-    /// left. `turn` numbers the partitions, and varies the choice among equal brokers.
+    /// Adds followers to the `current` replicas of a partition, until the partition has `replicas` replicas
+    /// or no broker is left. `turn` should grow by one with each partition, because it varies the choice
+    /// among equally suitable brokers.
     pub fn fill(&mut self, current: &[Candidate], replicas: usize, turn: usize) -> Vec<BrokerId> {
         let mut free = self.followers_of(current.first(), turn);
         free.retain(|seat| current.iter().all(|replica| replica.id != seat.broker.id));
@@ -162,14 +171,16 @@ impl<'c> Round<'c> {
             used.push(seat.broker);
         }
 
-        // The second replica takes over when the leader fails. In the order of the turn, it is not always the
-        // same broker.
+        // List the new followers by rank and then in the rotated order of `followers_of`, not in the order in
+        // which they were chosen. The second replica takes over when the leader fails, and should not always
+        // be the same broker.
         free.sort_by_key(|seat| seat.rank);
         let added = free.iter().map(|seat| seat.broker).filter(|broker| used.contains(broker));
         current.iter().chain(added).map(|broker| broker.id).collect()
     }
 
-    /// The seats of all brokers but `leader`, beginning after it. They shift by one with each round of turns.
+    /// Returns the seats of all brokers but `leader`, beginning after the leader's seat, and rotated by one
+    /// more place for every `seats.len()` turns. Also decrements the leader's `unfilled`.
     fn followers_of(&mut self, leader: Option<&Candidate>, turn: usize) -> Vec<&mut Seat<'c>> {
         let rounds = turn / self.seats.len().max(1);
         let mut seats: Vec<_> = self.seats.iter_mut().collect();
@@ -187,19 +198,21 @@ impl<'c> Round<'c> {
 }
 
 impl Seat<'_> {
-    /// How badly this broker suits a partition that has the replicas `used`. The lowest cost wins.
+    /// Returns the cost of this broker as a follower of a partition that has the replicas `used`. The broker
+    /// with the lowest cost is chosen.
     fn cost_beside(&self, used: &[&Candidate]) -> impl Ord + use<> {
         let location = &self.broker.location;
         let others = || used.iter().map(|replica| &replica.location);
         let shares_rack = others().any(|other| other.rack == location.rack);
 
-        // A broker cannot follow the partitions that it leads. If many of them still lack followers, this
-        // broker has few chances to catch up later.
+        // The last tie-break prefers the broker that leads the most partitions that still lack followers. It
+        // cannot follow those partitions, so it has the fewest chances left to get its share of replicas.
         (self.rank, shares_rack, location.on_same_node(others()), self.replicas, Reverse(self.unfilled))
     }
 }
 
-/// The first broker of each group, then the second of each, and so on.
+/// Groups the candidates by rack or by node, as `group` says. Returns the first broker of each group, then
+/// the second broker of each group, and so on.
 fn alternating<'c>(
     candidates: impl IntoIterator<Item = &'c Candidate>,
     group: fn(&Location) -> &Option<String>,
@@ -238,7 +251,8 @@ mod tests {
         }
     }
 
-    /// The difference between the most and the fewest of `ids` that any of `brokers` brokers has.
+    /// Counts how often each of the brokers `0..brokers` occurs in `ids`. Returns the highest count minus the
+    /// lowest.
     fn spread<'i>(ids: impl Iterator<Item = &'i BrokerId>, brokers: i32) -> usize {
         let mut counts = vec![0; usize::try_from(brokers).unwrap()];
         ids.for_each(|id| counts[usize::try_from(id.get()).unwrap()] += 1);

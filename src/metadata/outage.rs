@@ -1,4 +1,4 @@
-//! Which uses of etcd fail, and since when. An outage lasts while any of them does.
+//! Tracks outages of etcd. An outage lasts while at least one kind of traffic to etcd fails.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -21,7 +21,7 @@ pub(super) struct Outages {
     causes: BTreeMap<Traffic, String>,
     /// When the current outage began.
     since: Option<Duration>,
-    /// The sum of those that have ended.
+    /// The total length of the outages that have ended.
     ended: Duration,
 }
 

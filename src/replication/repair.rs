@@ -63,8 +63,9 @@ pub enum Step {
 
 /// Returns the next step in the repair of a replica.
 ///
-/// `stage` is `None` until the replica has gone offline for its repair. `leader_agrees` says whether the
-/// current leader has shown that it can serve all records that the cut would remove.
+/// `stage` says whether the partition record still relies on this replica (see [`Stage`]). It is `None` until
+/// the replica has gone offline for its repair. `leader_agrees` says whether the current leader has shown
+/// that it can serve all records that the cut would remove.
 pub fn next_step(cause: Cause, stage: Option<Stage>, leader_agrees: bool) -> Step {
     use Cause::{Hole, HoleInClosedLog, MissedRemovals, MissingEnd};
     use Stage::{LastCopy, Pending, Replaceable};

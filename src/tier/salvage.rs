@@ -1,5 +1,23 @@
-//! Gives up records that cannot be read, and no others. A new remote segment gets what is intact of the old
-//! one, and empty batches for the rest. Readers skip those, and the bucket's format needs no gaps.
+//! Replaces a damaged or missing remote segment by a new remote segment with the same offsets, after an
+//! operator has agreed to give up records. The offsets that are given up get empty batches, which consumers
+//! skip, so the manifest needs no gaps.
+//!
+//! The *manifest* lists the remote segments of a partition. A remote segment consists of a `.log` object with
+//! its batches, and a `.meta` object ([`RemoteSegmentMeta`]). The `.meta` object lists the aborted
+//! transactions, and divides the batches into *blocks* of about 4 MiB, each with one checksum.
+//!
+//! **Intact records can be given up too:**
+//!
+//! - If the `.meta` object is intact, each damaged block is given up as a whole.
+//! - If the `.meta` object is lost, all transactional batches are given up, even committed batches.
+//!   Everything from the first damaged batch on is given up as well.
+//!
+//! # Example
+//!
+//! A remote segment has three blocks, with the offsets 0 to 99, 100 to 199 and 200 to 299. A bit has flipped
+//! in the batch that begins at offset 150. The new remote segment gets the first and the third block, and
+//! consumers skip the offsets 100 to 199. If the `.meta` object is lost too, the new remote segment gets only
+//! the non-transactional batches before offset 150.
 
 use std::ops::Range;
 
@@ -17,9 +35,14 @@ use super::remote_segment::{BLOCK_BYTES, Block, RemoteSegmentMeta};
 use super::remote_segment_writer::RemoteSegmentWriter;
 use super::store::Store;
 
-/// Gives up what is missing of the partition at `prefix`, which has no leader, in the name of `who`. Without
-/// a manifest that is everything.
+/// Replaces each remote segment of the partition at `prefix` that lacks an object, so that consumers skip the
+/// lost offsets. If the partition's manifest is lost, this commits an empty manifest, and so gives up all of
+/// the partition's records in the bucket.
+///
+/// `ketcd meta restore` calls this while the partition has no leader. `who` is logged as the author of the
+/// removal.
 pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis) -> TierResult {
+    // Act as the successor of the last leader, so that no earlier leader can change the manifest any more.
     let mut fence = Fence::after_last_leader(store, prefix).await?;
     unless_lost(fence.claim(store).await)?;
     fence.find_missing(store).await?;
@@ -34,7 +57,9 @@ pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis
     fence.commit(store).await
 }
 
-/// Replaces the `old` remote segment, or fills a gap with its offsets.
+/// Uploads a new remote segment with the offsets of `old` and the batches that can be saved from it. Puts the
+/// new remote segment into the manifest that `fence` commits next. `old` may also stand for a gap in the
+/// manifest, and then has no objects.
 pub(super) async fn replace(
     store: &Store,
     fence: &mut Fence,
@@ -53,7 +78,8 @@ pub(super) async fn replace(
         epoch: fence.wanted().epochs.epoch_of(old.end.get() - 1).unwrap_or(-1),
         writer: RemoteSegmentWriter::new(fence.prefix(), old.start..old.end, version, aborted, snapshot),
     };
-    // A failure leaves objects that no manifest lists.
+    // If the upload fails, it leaves objects that no manifest lists. Ask for a listing of the partition's
+    // objects, which finds them.
     fence.request_listing();
     match meta {
         Some(meta) => salvage.copy_blocks(&meta.blocks).await?,
@@ -66,11 +92,13 @@ pub(super) async fn replace(
     Ok(())
 }
 
+/// The copying of one old remote segment into its replacement.
 struct Salvage<'a> {
     store: &'a Store,
-    /// The object with the batches of the old remote segment.
+    /// The name of the old remote segment's `.log` object.
     name: String,
-    /// The leader epoch of empty batches.
+    /// The leader epoch at the end of the old remote segment. The batches that replace unreadable records get
+    /// this epoch.
     epoch: i32,
     writer: RemoteSegmentWriter,
 }
@@ -81,11 +109,13 @@ impl Salvage<'_> {
         self.writer.remote_segment.end.get()..self.writer.offsets.end.get()
     }
 
+    /// Gives up the offsets before `end` that the new remote segment still lacks.
     fn skip_to(&mut self, end: Offset) -> Result<(), ReadError> {
         let empty = skipping_batches(self.rest().start..end.get(), self.epoch);
         if empty.is_empty() { Ok(()) } else { self.writer.add_block(&empty) }
     }
 
+    /// Copies the intact `blocks`, and gives up all offsets of each damaged or missing block.
     async fn copy_blocks(&mut self, blocks: &[Block]) -> TierResult {
         for block in blocks {
             if block.end > self.writer.offsets.end {
@@ -100,7 +130,8 @@ impl Salvage<'_> {
         Ok(())
     }
 
-    /// Copies the batches of a remote segment without an index, up to the first damaged one.
+    /// Copies the non-transactional batches of a remote segment whose `.meta` object is lost. Stops at the
+    /// first damaged batch.
     async fn copy_batches(&mut self, size_bytes: u64) -> TierResult {
         let mut position = 0;
         while position < size_bytes {
@@ -118,7 +149,8 @@ impl Salvage<'_> {
                 rest.start = header.next_offset();
 
                 if header.is_transactional() {
-                    // Only the index knew whether its transaction was aborted.
+                    // The list of aborted transactions was lost with the `.meta` object. This batch may be
+                    // aborted, so give it up.
                     block.extend(skipping_batches(
                         header.base_offset..rest.start,
                         header.partition_leader_epoch,
@@ -138,8 +170,9 @@ impl Salvage<'_> {
     }
 }
 
-/// Batches that make consumers skip these offsets. The last one is the marker of no transaction, because
-/// KafkaJS does not get past a response with only empty batches.
+/// Returns batches that make consumers skip `offsets`: empty batches, and at the last offset a commit marker
+/// with producer id -1. KafkaJS needs the marker, because it does not get past a response with only empty
+/// batches.
 fn skipping_batches(offsets: Range<i64>, epoch: i32) -> Vec<Bytes> {
     let Some(last) = offsets.clone().next_back() else { return Vec::new() };
     let no_producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
@@ -152,7 +185,8 @@ fn skipping_batches(offsets: Range<i64>, epoch: i32) -> Vec<Bytes> {
     batches
 }
 
-/// Reads the size of a block at `position`, or the whole batch there if that is larger.
+/// Reads up to [`BLOCK_BYTES`] bytes of the object `name` from `position` on, or the whole batch at
+/// `position` if that batch is larger.
 async fn read_batches(store: &Store, name: &str, position: u64) -> TierResult<Bytes> {
     let bytes = store.get_range(name, position..position + BLOCK_BYTES as u64).await?;
     match BatchHeader::parse(&bytes) {

@@ -11,8 +11,8 @@ use rustix::process::{Pid, Signal, getpgid, getpgrp, kill_process};
 
 use super::os::ParentDeathSignal;
 
-/// A child process. It gets SIGTERM when this process ends, for any reason. On Linux the end of the thread
-/// that started it is enough.
+/// A child process. It gets SIGTERM when this process ends, for any reason. On Linux it already gets the
+/// signal when the thread that started it ends.
 #[derive(Debug)]
 pub struct Child {
     process: std::process::Child,
@@ -28,8 +28,9 @@ pub enum Ended {
 }
 
 impl Ended {
-    /// Ends this process so that a shell sees the same. A script stops at Ctrl-C only if its command has died
-    /// of the signal.
+    /// Ends this process as the child has ended. SIGINT is raised again, because a shell script stops at
+    /// Ctrl-C only if its command has died of that signal. Any other signal becomes the exit code 128 +
+    /// signal.
     pub fn end_this_process(self) -> ! {
         if self == Self::Signal(Signal::INT.as_raw()) {
             super::signals::raise_without_handler(Signal::INT);

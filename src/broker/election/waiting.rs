@@ -1,5 +1,4 @@
-//! Writes the problem that `ketcd cluster health` shows for elections that wait until the logs of the
-//! replicas can be compared.
+//! Builds the message that `ketcd cluster health` shows while elections wait to compare the logs of replicas.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

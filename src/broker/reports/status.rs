@@ -1,5 +1,5 @@
-//! What a broker reports about itself: its version, its clients' traffic in the last ten minutes, and the
-//! nodes that it knows.
+//! What a broker reports about itself (its version, and its clients' traffic in the last ten minutes), and
+//! the machine of each registered broker.
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -13,23 +13,26 @@ use tokio_util::sync::CancellationToken;
 
 use super::Reports;
 
-/// Samples are taken at multiples of this interval, so that the samples of several brokers can be added.
+/// Samples of the traffic are taken at multiples of this interval, so that the samples of several brokers
+/// have the same times and can be summed.
 const INTERVAL_MS: Millis = 5_000;
 const SAMPLES_MAX: usize = 120;
 const FLOWS: [Flow; 4] =
     [Flow::ProducedRecords, Flow::ProducedBytes, Flow::FetchedRecords, Flow::FetchedBytes];
 
+/// The last [`SAMPLES_MAX`] samples of the clients' traffic, the oldest first.
 #[derive(Debug, Default)]
 pub(crate) struct Traffic(Mutex<VecDeque<Sample>>);
 
 impl Traffic {
-    /// Adds what was counted for [`FLOWS`] in the `elapsed` time before `now_ms`.
+    /// Adds a sample for the multiple of [`INTERVAL_MS`] that is nearest to `now_ms`. `counted` has the
+    /// counts of [`FLOWS`] during `elapsed`. The sample has them as rates per second, rounded to one decimal.
     fn add(&self, now_ms: Millis, elapsed: Duration, counted: [u64; 4]) {
         let at_ms = (now_ms + INTERVAL_MS / 2) / INTERVAL_MS * INTERVAL_MS;
         let [records_in, bytes_in, records_out, bytes_out] =
             counted.map(|count| (count as f64 / elapsed.as_secs_f64() * 10.0).round() / 10.0);
         let mut samples = self.0.lock();
-        // The clock may have been set back.
+        // Drop the samples that are not older than the new sample. They exist if the clock was set back.
         samples.retain(|sample| sample.at_ms < at_ms);
         if samples.len() == SAMPLES_MAX {
             samples.pop_front();
@@ -44,7 +47,8 @@ impl Reports {
         Status { version: env!("CARGO_PKG_VERSION").to_owned(), traffic }
     }
 
-    /// Kafka's metadata has only the racks.
+    /// Returns the machine (`broker.node`) of each registered broker that has named its machine, by broker
+    /// id. Kafka's Metadata response has only the racks.
     pub fn nodes(&self) -> BTreeMap<i32, String> {
         self.cx
             .image()
@@ -55,7 +59,7 @@ impl Reports {
     }
 }
 
-/// Takes samples until `stop`.
+/// Takes a sample of the traffic every 5 seconds, until `stop` is cancelled.
 pub async fn run(reports: Arc<Reports>, stop: CancellationToken) {
     let clock = &reports.cx.clock;
     loop {
@@ -70,7 +74,8 @@ pub async fn run(reports: Arc<Reports>, stop: CancellationToken) {
     }
 }
 
-/// A timer that ended a little early must not lead to a second sample immediately.
+/// Returns the time until the next multiple of [`INTERVAL_MS`]. Skips a multiple that is at most 500 ms away,
+/// so that a timer that fired early does not cause two samples.
 fn until_next(now_ms: Millis) -> Duration {
     let next_ms = (now_ms + INTERVAL_MS / 10) / INTERVAL_MS * INTERVAL_MS + INTERVAL_MS;
     Duration::from_millis((next_ms - now_ms).unsigned_abs())

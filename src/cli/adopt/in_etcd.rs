@@ -1,8 +1,19 @@
-//! Parts that meet in etcd instead of in files, as the pods of the chart do: `--wait` on each volume, and
-//! `--join` once.
+//! `ketcd adopt --wait` and `--join`: adopts a Kafka cluster whose brokers are on several machines, for
+//! example in the pods of the Helm chart. The machines exchange what they know through etcd, so nobody has to
+//! collect files from them.
 //!
-//! The confirmation writes the cluster's metadata, with the incarnation of each part. Only then do the parts
-//! write their directories.
+//! A *part* ([`Part`]) describes one broker's logs and its copy of Kafka's metadata. A part's *incarnation*
+//! is an id that is derived from that state, so the id changes if the logs change. The *confirmation* is the
+//! cluster's metadata in etcd, which has the incarnation of each part that it was made from.
+//!
+//! # Example
+//!
+//! A Kafka cluster with the brokers 0, 1 and 2 has stopped.
+//!
+//! 1. `--wait` runs on each of the three volumes. It publishes the broker's part in etcd, under a lease.
+//! 2. The operator runs `--join --yes` once. It merges the three parts, and writes the confirmation.
+//! 3. Each `--wait` finds its own incarnation in the confirmation. Only then does it write its broker's new
+//!    log directory.
 
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
@@ -34,7 +45,7 @@ struct Etcd {
     config: Arc<Config>,
     connection: ConnectionOptions,
     stored: StoredCluster,
-    /// The lease of this broker's part.
+    /// The etcd lease under which this broker's part is published.
     lease: Option<PartLease>,
 }
 
@@ -51,7 +62,8 @@ impl Etcd {
         Ok(Self { config, connection, stored, lease: None })
     }
 
-    /// Keeps `part` published until a cluster exists, and returns its id.
+    /// Polls etcd until it has a cluster, and returns the cluster's id. Keeps the encoded `part` published
+    /// meanwhile.
     async fn until_cluster_exists(&mut self, part: Option<&[u8]>) -> Outcome<String> {
         let mut reported = String::new();
         loop {
@@ -69,6 +81,8 @@ impl Etcd {
         }
     }
 
+    /// Returns the cluster's id, if etcd has a cluster. Otherwise renews the lease of `part`, or publishes
+    /// `part` if it has no lease that can be renewed.
     async fn poll(&mut self, part: Option<&[u8]>) -> Result<Option<String>, MetadataError> {
         let cluster_id = self.stored.cluster_id().await?;
         let Some(part) = part.filter(|_| cluster_id.is_none()) else { return Ok(cluster_id) };
@@ -85,10 +99,13 @@ impl Etcd {
         Ok(None)
     }
 
+    /// Publishes `part`, and waits until etcd has a cluster. Fails unless the cluster was made from this
+    /// part, or is the same cluster and did not need the part.
     async fn until_confirmed(&mut self, part: &Part) -> Outcome {
         let cluster_id = self.until_cluster_exists(Some(&part.encode()?)).await?;
         let confirmed = self.stored.last_incarnation(part.broker).await.map_err(failed)?;
-        // The confirmation does not wait for a broker without replicas.
+        // `--join` does not wait for a broker without replicas, so etcd may have no incarnation for such a
+        // broker.
         if cluster_id == part.cluster_id
             && confirmed.map_or(part.logs.is_empty(), |id| id == part.incarnation)
         {
@@ -110,7 +127,8 @@ fn failed(error: MetadataError) -> Error {
     Error::new(if is_unreachable { ErrorKind::Unreachable } else { ErrorKind::Failed }, error.to_string())
 }
 
-/// Runs `--wait`. It succeeds when a broker may start on `data`, so it can run before each start.
+/// Runs `--wait`. Succeeds as soon as a broker may start on the new log directory `data`. It changes nothing
+/// if `data` is ready already, so it can run before each start of the broker.
 pub async fn wait(args: &AdoptArgs, data: &Path) -> Outcome {
     let old = find_directories(&args.directories)?;
     if read::exists(&data.join(META_PROPERTIES)) && !is_unfinished(data) {
@@ -119,7 +137,7 @@ pub async fn wait(args: &AdoptArgs, data: &Path) -> Outcome {
         return Ok(());
     }
 
-    // Process 1 ignores the signals that it has no handler for.
+    // In a container this process may be PID 1, which ignores SIGTERM unless it has a handler.
     let mut signals = StopSignals::new()?;
     let mut etcd = Etcd::new(args)?;
     let result = tokio::select! {
@@ -133,7 +151,7 @@ pub async fn wait(args: &AdoptArgs, data: &Path) -> Outcome {
     result
 }
 
-/// Kafka's log directories among the paths, or one level below them.
+/// Returns Kafka's log directories among `paths` and their direct subdirectories.
 fn find_directories(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in paths {
@@ -144,9 +162,12 @@ fn find_directories(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     Ok(found)
 }
 
+/// Publishes the part for Kafka's log directories `old`, waits for the confirmation, and then writes the new
+/// log directory `data`.
 async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], data: &Path, etcd: &mut Etcd) -> Outcome {
     if old.is_empty() {
-        // Its broker would begin a new cluster.
+        // There is nothing to adopt, but wait anyway: a broker that started on an empty etcd would create a
+        // new cluster.
         message!("there is no log directory of Kafka here: this broker starts empty, after the others");
         return etcd.until_cluster_exists(None).await.map(drop);
     }
@@ -161,12 +182,14 @@ async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], data: &Path, et
     new.finish()?;
     message!("Done; {} were copied. The old directories are unchanged.", words::bytes(copied));
 
-    // `--join` may be running in this container, and would be killed at its end.
+    // The operator may run `--join` in this container. Give that command time to finish, because the
+    // container ends when this process exits.
     tokio::time::sleep(POLL_INTERVAL).await;
     Ok(())
 }
 
-/// Fails if the broker would not serve the new directory.
+/// Fails if ketcd's settings `keys` have another id than `broker`, or lack `data` in `log.dirs`. The broker
+/// would then not serve the new directory.
 fn check_broker_settings(keys: &BrokerConfig, broker: BrokerId, data: &Path) -> Outcome {
     if let Some(id) = keys.node_id.filter(|id| *id != broker) {
         return Err(Error::failure(format!(
@@ -183,7 +206,8 @@ fn check_broker_settings(keys: &BrokerConfig, broker: BrokerId, data: &Path) -> 
     Ok(())
 }
 
-/// Runs `--join`.
+/// Runs `--join`: merges the published parts, and prints a summary. With `--yes`, it writes the cluster's
+/// metadata to etcd, which lets each `--wait` go on.
 pub async fn join(args: &AdoptArgs) -> Outcome {
     let Etcd { config, stored, .. } = Etcd::new(args)?;
     let prefix = &config.broker().etcd.prefix;
@@ -194,7 +218,8 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
 
     let mut parts: Vec<Part> =
         stored.parts().await.map_err(failed)?.iter().filter_map(|bytes| Part::decode(bytes)).collect();
-    // The part of a process that was killed stays until its lease ends.
+    // A `--wait` that was killed and restarted has two parts in etcd until its old lease ends. Keep only one
+    // part of each incarnation.
     parts.sort_by_key(|part| part.broker);
     parts.dedup_by_key(|part| part.incarnation);
 

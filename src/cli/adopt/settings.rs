@@ -1,5 +1,5 @@
-//! Compares Kafka's `server.properties` with the settings that ketcd will run with. The directories have
-//! neither.
+//! Compares Kafka's `server.properties` with the settings that ketcd will run with. Kafka's log directories
+//! contain neither set of settings, so the user has to pass both.
 
 use std::path::{Path, PathBuf};
 
@@ -16,7 +16,7 @@ use crate::prelude::*;
 
 /// Kafka 2.8 takes its address from these keys if it has no `listeners`.
 const OLD_ADDRESS_KEYS: [&str; 4] = ["port", "host.name", "advertised.port", "advertised.host.name"];
-/// Kafka 4 has lowered its default.
+/// Kafka 4.0 lowered the default of this setting to one hour, which is ketcd's default too.
 const FUTURE_TIMESTAMPS: &str = "log.message.timestamp.after.max.ms";
 const TIERED: &str = "remote.log.storage.system.enable";
 const RACK: &str = "broker.rack";
@@ -40,8 +40,8 @@ impl SettingsArgs {
         load_options(Mode::Broker, self.config.clone(), self.set.clone())
     }
 
-    /// Runs `--check`. It does not know the defaults that were set while Kafka ran, which override both
-    /// files.
+    /// Runs `--check`. The check reads no metadata, so it ignores Kafka's dynamic cluster-wide defaults,
+    /// which would override both files.
     pub fn print_check(&self, output: OutputArgs) -> Outcome {
         let differences = self.compare(&Dynamic::default())?;
         output.print(&differences, |_| {
@@ -52,7 +52,9 @@ impl SettingsArgs {
         })
     }
 
-    /// Fails if ketcd would keep or protect less. Returns the other differences.
+    /// Fails if ketcd's settings would keep fewer records than Kafka's, or protect them less. Otherwise
+    /// returns the differences between the settings. The dynamic cluster-wide defaults in `metadata` apply to
+    /// both sides.
     pub fn check(&self, metadata: &Backup) -> Outcome<Vec<Difference>> {
         let image = metadata.image();
         let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
@@ -108,10 +110,12 @@ fn unchecked() -> Difference {
     }
 }
 
-/// Also returns the Java classes and old keys that ketcd ignores.
+/// Reads Kafka's `server.properties`. Returns its settings, and a difference for each key that ketcd ignores
+/// because the key names a Java class or is in [`OLD_ADDRESS_KEYS`].
 fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
     let mut options = load_options(Mode::Broker, Some(path.to_owned()), Vec::new());
-    // Here these variables are settings of ketcd. The exception names a JAAS file.
+    // `KETCD_*` and `KAFKA_*` variables configure ketcd, and must not count as Kafka's settings. `KAFKA_OPTS`
+    // stays, because it may name a JAAS file.
     options.env.retain(|name, _| {
         name == "KAFKA_OPTS" || !(name.starts_with("KETCD_") || name.starts_with("KAFKA_"))
     });

@@ -87,7 +87,11 @@ async fn lost_ranges(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<
     Ok(ranges)
 }
 
-/// Tries all ranges, and returns the first refusal.
+/// Asks the brokers to give up the lost and damaged records in `ranges`. Tries all ranges, and returns the
+/// first refusal.
+///
+/// The requests are DeleteRecords, but they name no offset before which to delete. A tagged field of ketcd
+/// names each range instead (see [`giving_up`]).
 async fn give_up(cluster: &mut Cluster, ranges: &[RangeOfBroker]) -> Outcome {
     let topic = |RangeOfBroker { range, .. }: &RangeOfBroker| {
         let partition = giving_up(&range.offsets).with_partition_index(range.partition);

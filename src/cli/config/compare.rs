@@ -1,5 +1,12 @@
-//! `ketcd config compare`: MirrorMaker 2 copies the settings of topics, but not the defaults in the brokers'
-//! files. This compares the effective values.
+//! `ketcd config compare`: checks, before MirrorMaker 2 starts, that the target cluster would not delete or
+//! refuse records that the source cluster keeps. MirrorMaker copies the settings of topics, but not the
+//! defaults in the brokers' files, so the command compares the effective values.
+//!
+//! For example, the source's brokers have `log.retention.ms=-1` in their files, and the target's brokers have
+//! the default of 7 days. The target would delete the older records, so the command fails and says what to
+//! set.
+//!
+//! In this file, `old` is a value of the source, and `new` is a value of the target.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
@@ -14,7 +21,7 @@ use super::mirror_maker::Flow;
 use crate::client::security::ClientSecurityArgs;
 use crate::prelude::*;
 
-/// The keys of topics with which a target refuses records, and so stops MirrorMaker.
+/// The topic settings that can make the target refuse a record, which stops MirrorMaker.
 const LIMIT_KEYS: [&str; 3] =
     ["max.message.bytes", "message.timestamp.before.max.ms", "message.timestamp.after.max.ms"];
 
@@ -43,9 +50,10 @@ pub struct CompareArgs {
 
 type Values = BTreeMap<String, String>;
 
-/// The topics that each finding concerns, and what to do about them.
+/// The ways in which the target would keep less than the source, and the advice for repairing them.
 #[derive(Default)]
 struct Findings {
+    /// The affected topics, by the text of each finding.
     topics: BTreeMap<String, Vec<String>>,
     repairs: BTreeSet<String>,
 }
@@ -56,7 +64,8 @@ impl Findings {
         self.repairs.insert(repair);
     }
 
-    /// `repair` says how to give the target the source's value.
+    /// Adds a finding if the target's value in `new` keeps less than the source's value `old`. `repair` gets
+    /// the source's value, and returns the advice.
     fn compare(&mut self, topic: &str, old: &ConfigValue, new: &Values, repair: impl FnOnce(&str) -> String) {
         let key = &old.key;
         if let Some((old, new)) = old.value.as_ref().zip(new.get(key))
@@ -109,6 +118,8 @@ async fn connect_to(settings: &ClientSecurityArgs, args: &CompareArgs) -> Outcom
     Cluster::connect(settings.load()?, addresses, args.timeout).await
 }
 
+/// Returns the settings of each topic of the source that MirrorMaker will copy, and prints the names of the
+/// other topics.
 async fn copied_topics(flow: &Flow, source: &mut Cluster) -> Outcome<BTreeMap<String, Vec<ConfigValue>>> {
     let names = source.all_topics().await?.topics.iter().filter(|topic| !topic.is_internal).map(name_of);
     let (copied, others): (Vec<String>, Vec<String>) = names.partition(|name| flow.copies_topic(name));
@@ -134,7 +145,7 @@ async fn compare_topics(
         let new = if exists {
             target.describe_configs(&Resource::Topic(name.clone())).await?
         } else {
-            // A default that was set at run time is copied too, as a setting of the topic.
+            // MirrorMaker also copies the source's dynamic broker defaults, as settings of the topic.
             let copied = old.iter().filter(|value| value.source.is_dynamic() && flow.copies_key(&value.key));
             try_creation(target, &name, copied, findings).await?
         };
@@ -144,9 +155,11 @@ async fn compare_topics(
             old.iter().filter(|old| RETENTION_KEYS.iter().chain(&LIMIT_KEYS).any(|key| *key == old.key))
         {
             let key = &old.key;
+            // The key is the topic's own if either cluster sets it on the topic itself.
             let is_own = new.iter().chain([old]).any(|it| it.key == *key && it.source == ConfigSource::Topic);
             findings.compare(&name, old, &values, |value| match (is_own, exists) {
-                // MirrorMaker removes the value of a topic that has none in the source.
+                // Advise a cluster-wide default, because MirrorMaker would remove a topic setting that the
+                // source lacks.
                 (false, _) => format!("ketcd config set {}={value} -b {address}", key_for_all_topics(key)),
                 (true, true) => format!("ketcd config set --topic {name} {key}={value} -b {address}"),
                 (true, false) => format!("remove {key} from config.properties.exclude"),
@@ -156,7 +169,8 @@ async fn compare_topics(
     Ok(())
 }
 
-/// The effective values that a new topic would have; none if the target refuses its settings.
+/// Returns the effective values that a new topic with `settings` would have in the target, without creating
+/// the topic. If the target refuses the settings, this adds a finding and returns no values.
 async fn try_creation(
     target: &mut Cluster,
     name: &str,
@@ -224,7 +238,8 @@ async fn check_replication_factor(flow: &Flow, target: &mut Cluster, findings: &
     Ok(())
 }
 
-/// MirrorMaker's users need no permission for this, so a failure is only a warning.
+/// Compares `offsets.retention.minutes` of one broker of each cluster. MirrorMaker's logins may lack the
+/// permission to describe brokers, so a failed request is only a warning.
 async fn compare_brokers(source: &mut Cluster, target: &mut Cluster, findings: &mut Findings) {
     let describe = async |cluster: &mut Cluster| {
         let broker = cluster.brokers().await?.first().copied().unwrap_or_default();

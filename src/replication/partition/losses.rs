@@ -1,14 +1,26 @@
 //! Tracks the *losses* of this broker's replicas: the records that a log once had, or may have had, and that
 //! no other replica is known to have (rule S9).
 //!
-//! [`Losses`] is the only place that knows them. The broker reads them from the file `ketcd-damage` before it
-//! opens a log, and stores each loss before it makes the change that hides the loss in the log. So a restart
-//! at any moment finds the loss again, either in the log or in the file.
+//! A loss at the end of a log is first *unreported*, and is forgotten if the replica gets the records back.
+//! It is *reported* when the replica begins to lead, or when the winner of an unclean election lacked the
+//! records too. The health report then shows the loss until an operator *accepts* it. A loss at the start of
+//! a log is reported at once, and only by the leader.
 //!
-//! For example, the volume of a partition's only replica is restored from a snapshot that ends at offset 10.
-//! At its start, the broker notes that the log may be short. A consumer group has committed offset 30, so the
-//! broker notes the loss of the offsets from 10 to 30, and then skips them in the log. When the replica
-//! begins to lead, the health report shows the loss, until an operator accepts it.
+//! [`Losses`] holds the losses of all replicas. The broker reads them from the file `ketcd-damage` before it
+//! opens a log. It tries to store each loss before it makes the change that hides the loss in the log, so
+//! that a restart finds the loss in the log or in the file. If that write fails, the change is made anyway
+//! (see [`Losses::store`]). Until a later write succeeds, a restart may forget the loss.
+//!
+//! # Example
+//!
+//! The volume of a partition's only replica is restored from a snapshot that has the offsets 0 to 9. A
+//! consumer group has committed offset 30.
+//!
+//! 1. The broker starts, and notes that the log may be short ([`Losses::note_may_be_short`]).
+//! 2. Before the replica leads, the broker learns of the committed offset 30 ([`Partition::set_least_end`]).
+//! 3. The broker stores the loss of the offsets 10 to 29, and then moves the end of the log to offset 30.
+//! 4. The replica begins to lead, and the loss is reported.
+//! 5. An operator runs `ketcd cluster accept-loss`, which ends the report ([`Losses::accept`]).
 
 use std::collections::BTreeSet;
 use std::ops::Range;
@@ -38,19 +50,22 @@ pub struct Losses {
     by_partition: ArcSwap<OrdMap<PartitionId, ReplicaLosses>>,
     /// The callers of [`Losses::store`] that wait for the next write of the file.
     waiting: Mutex<Vec<oneshot::Sender<()>>>,
+    /// Wakes the task that writes the file.
     store_requested: Notify,
 }
 
+/// The losses of one replica. A loss is *reported* if the health report shows it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 struct ReplicaLosses {
     /// Whether this is the partition's only replica and its log may be shorter than it was. The log has not
     /// been compared with the committed offsets of the consumer groups yet.
     may_be_short: bool,
-    /// The offsets that the log has lost at its end. They are reported only when the replica leads, because
-    /// another replica may turn out to have the records.
+    /// The offsets that the log has lost at its end. They are not reported yet, because another replica may
+    /// turn out to have the records.
     unreported: Option<Missing>,
-    /// Whether an earlier process found `unreported`. That process may have led afterwards, and ended before
-    /// it could store that the loss is reported.
+    /// Whether `unreported` was read from `ketcd-damage`. The earlier process may have led and appended
+    /// records, and ended before it could store that the loss is reported. So the loss need not be at the end
+    /// of the log any more.
     is_inherited: bool,
     /// The offsets of the oldest records, whose files are gone. Consumers' fetches need this range even after
     /// an operator has accepted the loss.
@@ -79,12 +94,14 @@ impl ReplicaLosses {
         self.is_inherited = false;
     }
 
+    /// Sets the lost start to `missing`. If `missing` continues the earlier lost start, the two ranges are
+    /// joined.
     fn add_lost_start(&mut self, missing: Missing) {
         let continued = self.lost_start.filter(|earlier| (earlier.from..=earlier.to).contains(&missing.from));
         self.lost_start = Some(Missing { from: continued.unwrap_or(missing).from, to: missing.to });
     }
 
-    /// Returns whether a lost range contains the offset `from` and ends at `to`.
+    /// Returns whether the lost start, or a reported range, contains the offset `from` and ends at `to`.
     fn has_range(&self, from: Offset, to: Offset) -> bool {
         let lost_start = self.lost_start.map(|lost| (lost.from, lost.to));
         lost_start.iter().chain(&self.reported).any(|lost| lost.0 <= from && lost.1 == to)
@@ -105,8 +122,8 @@ impl Losses {
         LossesSnapshot(self.by_partition.load_full())
     }
 
-    /// Takes over the losses that the last run has stored. For a replica that is no longer assigned to this
-    /// broker, only the reported ranges remain.
+    /// Takes over the losses that the last run of the broker has stored. For a replica that is no longer
+    /// assigned to this broker, only the reported ranges remain.
     pub fn restore(&self, stored: &LossesSnapshot, is_assigned: impl Fn(PartitionId) -> bool) {
         for (id, stored) in stored.0.iter() {
             self.change(*id, |losses| {
@@ -142,8 +159,8 @@ impl Losses {
         drop(waiting);
     }
 
-    /// Notes that the log of a partition's only replica may be shorter than it was. The note stays until the
-    /// replica leads.
+    /// Notes that the log of a partition's only replica may be shorter than it was. [`Losses::may_be_short`]
+    /// then returns true until the replica leads.
     pub fn note_may_be_short(&self, id: PartitionId) {
         self.change(id, |losses| losses.may_be_short = true);
     }
@@ -204,6 +221,8 @@ impl Losses {
         self.by_partition.load().get(&id).map(read).unwrap_or_default()
     }
 
+    /// Applies `change` to the losses of a replica, in memory only. `change` runs again if another thread has
+    /// changed the losses meanwhile.
     fn change(&self, id: PartitionId, change: impl Fn(&mut ReplicaLosses)) {
         self.by_partition.rcu(|all| {
             let mut losses = all.get(&id).cloned().unwrap_or_default();
@@ -264,8 +283,8 @@ impl From<StoredLosses> for LossesSnapshot {
 }
 
 impl Partition {
-    /// Notes that the log goes on without the records `missing`, which no other replica has, and writes a log
-    /// line about it. An empty range means that a new log replaces a missing log with an unknown number of
+    /// Notes that the log goes on without the records `missing`, which no other replica has, and logs a
+    /// message about it. An empty range means that a new log replaces a missing log with an unknown number of
     /// records.
     pub fn note_lost(&self, missing: Missing) {
         if missing.is_empty() {
@@ -289,8 +308,8 @@ impl Partition {
         self.losses.lost_end(self.id())
     }
 
-    /// Returns the offsets that this replica has lost since it last led, if they are still at the end of the
-    /// log. Returns `None` if an earlier process may have appended records after the loss.
+    /// Returns the unreported loss, unless it was read from `ketcd-damage` and the log now ends beyond it. In
+    /// that case, an earlier process may have appended records after the loss.
     pub(super) fn lost_at_log_end(&self) -> Option<Missing> {
         let log_end = self.log.log_end_offset();
         self.losses.read(self.id(), |losses| {
@@ -298,40 +317,47 @@ impl Partition {
         })
     }
 
-    /// Replaces the unreported loss by the result of `correct`, because the bucket or the leader has some of
-    /// its records.
+    /// Replaces the unreported loss by the result of `correct`. Call this when the log has got some of the
+    /// lost records back from the bucket or from the leader.
     pub(super) fn correct_lost(&self, correct: impl Fn(Missing) -> Option<Missing>) {
         self.losses.change(self.id(), |losses| losses.unreported = losses.unreported.and_then(&correct));
     }
 
     /// Forgets the unreported loss if this follower has fetched the lost records again. After a power
-    /// failure, the winner of the unclean `election` may have had them. Only records from before that
-    /// election count, because later records merely reuse the offsets.
+    /// failure, the winner of an unclean election may still have had them.
+    ///
+    /// `election` is the leader epoch of the last unclean election. With `None`, nothing is forgotten. The
+    /// record at the last lost offset must be from an earlier epoch, because later records merely reuse the
+    /// offsets.
     pub(super) fn forget_repaired_loss(&self, election: Option<LeaderEpoch>) {
         let Some(lost) = self.lost() else { return };
-        // The range of a missing log of unknown length may end at 0. The first record then decides.
+        // The range of a missing log of unknown length may end at 0. In that case, check the record at
+        // offset 0.
         let last = Offset::new(lost.to.get() - 1).unwrap_or_default();
         if last < self.log.log_end_offset() && self.log.epoch_of(last) < election {
             self.losses.forget_lost_end(self.id());
         }
     }
 
-    /// Reports the part of the unreported loss that the winner of the unclean `election` lacked too. The
-    /// winner may not know that these records existed. Call this only for a follower in the ISR, because only
-    /// such a follower has all records that the winner had.
+    /// Reports the part of the unreported loss that the winner of an unclean election lacked too, because the
+    /// winner may not know that these records existed. `election` is the leader epoch of that election.
+    ///
+    /// Call this only for a follower in the ISR, because only such a follower has all records that the winner
+    /// had.
     pub(super) fn report_unrepaired_loss(&self, election: LeaderEpoch) {
         if self.lost().is_none() {
             return;
         }
 
         self.forget_repaired_loss(Some(election));
+        // The records from before the election are back in the log. Only the rest of the range is lost.
         let before_election = self.log.end_offset_for_epoch(LeaderEpoch(election.get() - 1));
         self.note_recovered(before_election.map_or_else(|| self.log.log_end_offset(), |(_, end)| end));
         self.report_loss();
     }
 
-    /// Moves the unreported loss to the health report. Call this when the replica begins to lead, because
-    /// from then on consumers miss the lost records.
+    /// Moves the unreported loss to the health report, and clears `may_be_short`. Call this when the replica
+    /// begins to lead, because from then on consumers miss the lost records.
     pub(super) fn report_loss(&self) {
         if self.losses.read(self.id(), |losses| losses.may_be_short || losses.unreported.is_some()) {
             self.losses.change(self.id(), |losses| {
@@ -343,9 +369,9 @@ impl Partition {
         }
     }
 
-    /// Notes a loss at the start of the log, if the leader's log start offset skips only segment files that
-    /// this follower has lost too. When the follower leads later, it then treats consumers at those offsets
-    /// as the present leader does. Only the leader reports the loss.
+    /// Notes a lost start if the leader's log starts later than this follower's log, and all offsets in
+    /// between are in segment files that this follower lacks too. If the follower leads later, it then lets
+    /// consumers skip these offsets, as the present leader does. Only the leader reports the loss.
     ///
     /// Call this before the follower adopts `leader_start`.
     pub(super) fn note_lost_start_before(&self, leader_start: Offset) {
@@ -370,10 +396,11 @@ impl Partition {
         (lost.to == start).then_some(lost.from)
     }
 
-    /// Returns whether only lost records lie between the offset `from` and the first record of the log. A
-    /// consumer at `from` then continues with the first record, because after OFFSET_OUT_OF_RANGE most
-    /// consumers would skip the whole log. Returns false for an empty log, where no record would move the
-    /// consumer to the end.
+    /// Returns whether all offsets from `from` up to the first record of the log are lost. A consumer at
+    /// `from` then gets the first record instead of OFFSET_OUT_OF_RANGE, after which most consumers would
+    /// skip the whole log.
+    ///
+    /// Returns false for an empty log, which has no record that could advance the consumer's position.
     pub fn is_lost_before_first_record(&self, from: Offset) -> bool {
         let start = self.log.log_start_offset();
         from < start
@@ -381,15 +408,16 @@ impl Partition {
             && self.losses.read(self.id(), |losses| losses.has_range(from, start))
     }
 
-    /// Makes the next leadership wait for `end`, an offset that the log is known to have reached once. If the
-    /// log ends earlier, the leader skips the missing offsets, so that none is used twice. Call this before
-    /// [`Partition::apply`].
+    /// Sets the future `end`, which yields an offset that the log is known to have reached once. The replica
+    /// awaits the future before it leads. If the log ends before that offset, the replica skips to it, so
+    /// that no offset is used twice. Call this before [`Partition::apply`].
     pub fn set_least_end(&self, end: BoxFuture<'static, Offset>) {
         *self.least_end.lock() = Some(end.shared());
     }
 
-    /// Waits for `settled`. If the replica is about to lead, this then skips to the offset given to
-    /// [`Partition::set_least_end`], and notes the skipped offsets as lost.
+    /// Waits for `settled`, the work on the log that must end before the role change `start` can finish. If
+    /// the replica is about to lead, it then skips to the offset from [`Partition::set_least_end`], and notes
+    /// the skipped offsets as lost.
     pub(super) fn then_skip_to_least_end(
         self: &Arc<Self>,
         settled: MaybeFuture<Result<(), Unusable>>,

@@ -1,4 +1,7 @@
-//! The authentication state of a connection.
+//! The authentication state of a connection: who the client is, and how far its SASL exchange has come.
+//!
+//! Names in this file use "token" for three things. A *bare token* is a SASL message without a Kafka request
+//! header. `tokens` verifies the OAuth tokens of OAUTHBEARER. `by_token` refers to Kafka's delegation tokens.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -18,14 +21,14 @@ pub struct Login {
     /// `None` until the client is authenticated.
     client: ArcSwapOption<Client>,
     exchange: Mutex<Exchange>,
-    /// Set after SaslHandshake v0: the next tokens have no header. It is outside of `exchange`, because it is
-    /// read for every frame.
+    /// Set after SaslHandshake v0: the next frames are raw SASL messages without a request header. The flag
+    /// is outside of the mutex of `exchange`, because it is read for every frame.
     bare_tokens: AtomicBool,
-    /// What the client was allowed.
+    /// A cache of the operations that the ACLs have allowed on this connection.
     grants: Arc<Grants>,
-    /// Checks the tokens of OAUTHBEARER.
+    /// Verifies the OAuth tokens of OAUTHBEARER, if the listener has this mechanism.
     tokens: Option<Arc<TokenVerifier>>,
-    /// See [`Login::of_this_broker`].
+    /// Whether the requests come from this broker itself: see [`Login::of_this_broker`].
     is_this_broker: bool,
 }
 
@@ -33,9 +36,10 @@ pub struct Login {
 #[derive(Debug)]
 pub struct Client {
     pub principal: Arc<Principal>,
-    /// It authenticated with a delegation token.
+    /// Whether the client authenticated with a delegation token.
     pub by_token: bool,
-    /// When it must authenticate again, by the broker's clock; `None`: never.
+    /// The time, by the broker's clock, at which the client must have authenticated again. `None` means
+    /// never.
     pub expires: Option<Duration>,
 }
 
@@ -48,21 +52,24 @@ impl From<Principal> for Client {
 /// The state of a SASL exchange.
 #[derive(Debug, Default)]
 enum Exchange {
-    /// The client has not chosen a mechanism.
+    /// No exchange waits for a message of the client.
     #[default]
     None,
+    /// The exchange waits for the client's next message.
     Open(ServerExchange),
-    /// The connection accepts no more requests.
+    /// An authentication has failed, and the client may not try again on this connection.
     Failed,
 }
 
 impl Login {
-    /// The state of a client that is known without SASL: by its certificate, or anonymous.
+    /// Returns the state of a client that needs no SASL, because it is anonymous or its certificate
+    /// identifies it.
     pub fn of(principal: Principal) -> Self {
         Self { client: ArcSwapOption::from_pointee(Client::from(principal)), ..Self::default() }
     }
 
-    /// The state for requests that a broker sends to itself, without a socket. ACLs do not apply to them.
+    /// Returns the state for requests that a broker sends to itself, without a socket. ACLs do not apply to
+    /// these requests.
     pub fn of_this_broker() -> Self {
         Self { is_this_broker: true, ..Self::of(Principal::anonymous()) }
     }
@@ -71,22 +78,23 @@ impl Login {
         self.is_this_broker
     }
 
-    /// The state of a client that may send a token.
+    /// Returns the state of a client that has yet to authenticate. `tokens` verifies the OAuth tokens of
+    /// OAUTHBEARER, if the listener has this mechanism.
     pub fn with_tokens(tokens: Option<Arc<TokenVerifier>>) -> Self {
         Self { tokens, ..Self::default() }
     }
 
-    /// Checks the tokens of OAUTHBEARER, if the listener has this mechanism.
+    /// Returns the verifier of OAuth tokens, if the listener has the mechanism OAUTHBEARER.
     pub const fn tokens(&self) -> Option<&Arc<TokenVerifier>> {
         self.tokens.as_ref()
     }
 
-    /// The client, once it is authenticated.
+    /// Returns the client's principal, or `None` if the client is not authenticated.
     pub fn principal(&self) -> Option<Arc<Principal>> {
         self.client.load().as_ref().map(|client| Arc::clone(&client.principal))
     }
 
-    /// What the client was allowed.
+    /// Returns the cache of the operations that the ACLs have allowed on this connection.
     pub const fn grants(&self) -> &Arc<Grants> {
         &self.grants
     }
@@ -106,17 +114,19 @@ impl Login {
         self.client.load().as_ref().is_some_and(|client| client.by_token)
     }
 
-    /// Whether the next frame is a token without a header, after a SaslHandshake v0.
+    /// Whether the next frame is a raw SASL message without a request header, as after SaslHandshake v0.
     pub fn has_bare_tokens(&self) -> bool {
         self.bare_tokens.load(Ordering::Relaxed)
     }
 
-    /// See [`Login::has_bare_tokens`].
+    /// Sets whether the next frames are raw SASL messages without a request header.
     pub fn set_bare_tokens(&self, are_bare: bool) {
         self.bare_tokens.store(are_bare, Ordering::Relaxed);
     }
 
-    /// The client has chosen a mechanism, or `exchange` continues.
+    /// Stores `exchange` until the client's next message. It is a new exchange after SaslHandshake, or the
+    /// next step after [`Login::take_exchange`]. Fails if an exchange is open already, or an authentication
+    /// has failed.
     pub fn begin(&self, exchange: ServerExchange) -> Result<(), IllegalSaslState> {
         let mut state = self.exchange.lock();
         if !matches!(*state, Exchange::None) {
@@ -126,7 +136,8 @@ impl Login {
         Ok(())
     }
 
-    /// Takes the exchange to handle the client's next message.
+    /// Takes the open exchange, so that the caller can handle the client's next message. Fails if no exchange
+    /// is open.
     pub fn take_exchange(&self) -> Result<ServerExchange, IllegalSaslState> {
         let mut state = self.exchange.lock();
         match std::mem::take(&mut *state) {
@@ -138,7 +149,7 @@ impl Login {
         }
     }
 
-    /// The client is authenticated. A later authentication must give the same principal (KIP-368).
+    /// Marks the client as authenticated. A re-authentication as another principal fails the login (KIP-368).
     pub fn succeed(&self, client: Client) -> Result<(), IllegalSaslState> {
         if self.principal().is_some_and(|before| before != client.principal) {
             self.fail();
@@ -154,7 +165,8 @@ impl Login {
         matches!(*self.exchange.lock(), Exchange::Failed)
     }
 
-    /// The authentication failed.
+    /// Marks the authentication as failed: forgets the client, and refuses all further SASL exchanges on this
+    /// connection.
     pub fn fail(&self) {
         self.client.store(None);
         *self.exchange.lock() = Exchange::Failed;

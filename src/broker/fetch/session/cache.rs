@@ -1,10 +1,10 @@
 //! All fetch sessions of a broker, limited in number and in bytes (Kafka's `FetchSessionCache`).
 //!
-//! `max.incremental.fetch.session.cache.slots` limits the number. If a new session does not fit, sessions are
-//! removed that were not used for [`UNUSED_WHILE_FULL`], the longest unused first. A follower's session also
-//! replaces consumers' sessions that are in use. If the new session still does not fit, the client gets
-//! session id 0 and fetches without a session, which works and costs more. A session whose request is being
-//! served is in use.
+//! `max.incremental.fetch.session.cache.slots` limits the number. A session is *unused* while none of its
+//! requests is being served. To make room for a new session, the cache evicts sessions that have been unused
+//! for [`UNUSED_WHILE_FULL`], the oldest first. For a follower, it then evicts consumers' sessions, even if
+//! they are in use. If there is still no room, the client gets session id 0 and fetches without a session,
+//! which works but costs more.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -21,27 +21,30 @@ use crate::fetch::Fetches;
 /// A session that was not used for this time is removed (Kafka's
 /// `min.incremental.fetch.session.eviction.ms`).
 pub const UNUSED: Duration = Duration::from_secs(120);
-/// While new sessions do not fit into the cache, a session is removed after it was unused for this time,
-/// instead of [`UNUSED`].
+/// A session that was not used for this time is evicted if another session needs the room. Otherwise it stays
+/// for [`UNUSED`].
 pub const UNUSED_WHILE_FULL: Duration = Duration::from_secs(10);
-/// Interval of the search for unused sessions.
+/// How often the broker removes the sessions that were not used for [`UNUSED`].
 const SWEEP_INTERVAL: Duration = Duration::from_secs(10);
-/// A consumer without a session asks for one in each fetch. After one has found no room, the others do not
-/// search for this long.
+/// After a new session did not fit, consumers get no new session for this long, unless a session is evicted
+/// or closed. A consumer without a session asks again in each fetch, and each attempt would scan the cache.
 const SEARCH_PAUSE: Duration = Duration::from_millis(100);
-/// A consumer's session may use this fraction of the memory for sessions: 1 / `CONSUMER_PART`.
+/// One consumer's session may use at most 1 / `CONSUMER_PART` of the memory for all sessions.
 const CONSUMER_PART: usize = 4;
 
 struct CachedSession {
     session: Arc<Mutex<Session>>,
     last_used: Duration,
     size_bytes: usize,
+    /// Whether the session belongs to a follower.
     is_followers: bool,
 }
 
 impl CachedSession {
-    /// Whether no request used it for `time`. A request that waits for records uses its session.
+    /// Whether no request is being served in this session, and none has arrived for `time`. A request that
+    /// waits for records counts as being served.
     fn is_unused_for(&self, time: Duration, now: Duration) -> bool {
+        // Each request that is being served holds a clone of the `Arc`.
         Arc::strong_count(&self.session) == 1 && now.saturating_sub(self.last_used) > time
     }
 }
@@ -49,7 +52,7 @@ impl CachedSession {
 #[derive(Default)]
 struct CachedSessions {
     by_id: BTreeMap<i32, CachedSession>,
-    /// See [`SEARCH_PAUSE`].
+    /// The time before which consumers get no new session: see [`SEARCH_PAUSE`].
     next_search: Duration,
     size_bytes: usize,
 }
@@ -62,7 +65,7 @@ impl CachedSessions {
         }
     }
 
-    /// Returns the longest unused session among those that may be removed.
+    /// Returns the id of the least recently used session among the sessions that `may_go` accepts.
     fn oldest(&self, may_go: impl Fn(&CachedSession) -> bool) -> Option<i32> {
         let may_go = self.by_id.iter().filter(|(_, slot)| may_go(slot));
         may_go.min_by_key(|(_, slot)| slot.last_used).map(|(id, _)| *id)
@@ -77,23 +80,23 @@ pub struct FetchSessions {
 }
 
 impl FetchSessions {
-    /// Creates a cache for `slots_max` sessions with `bytes_max` in total.
+    /// Creates a cache for at most `slots_max` sessions, which may use `bytes_max` bytes in total.
     pub fn new(slots_max: usize, bytes_max: usize) -> Self {
         Self { slots_max, bytes_max, slots: Mutex::default() }
     }
 
-    /// How many sessions there are.
+    /// Returns the number of sessions.
     pub fn count(&self) -> usize {
         self.slots.lock().by_id.len()
     }
 
-    /// Approximate memory of all sessions.
+    /// Returns the approximate memory of all sessions, in bytes.
     pub fn size_bytes(&self) -> usize {
         self.slots.lock().size_bytes
     }
 
-    /// Finds or opens the session of a request. `wanted` and `forgotten` are as the request lists them; `now`
-    /// is the time since boot.
+    /// Finds or opens the session of a request. `wanted` has the partitions that the request adds or changes,
+    /// and `forgotten` the partitions that it removes from the session. `now` is the time since boot.
     pub fn begin(
         &self,
         request: SessionRequest,
@@ -102,6 +105,7 @@ impl FetchSessions {
         now: Duration,
     ) -> Result<SessionContext, SessionError> {
         if request.epoch <= 0 {
+            // As in KIP-227, the epochs 0 and -1 close the request's session, and 0 asks for a new session.
             if request.id != 0 {
                 self.slots.lock().remove(request.id);
             }
@@ -114,7 +118,8 @@ impl FetchSessions {
         self.continue_session(request, wanted, forgotten, now).map(SessionContext::Incremental)
     }
 
-    /// Opens a session; `None` if it does not fit.
+    /// Opens a session. Returns `None` if the session does not fit, or if a consumer asks during the
+    /// [`SEARCH_PAUSE`].
     fn open(
         &self,
         request: SessionRequest,
@@ -126,7 +131,8 @@ impl FetchSessions {
         }
 
         let mut session = Session::new(request);
-        // This runs without the lock, because a request can name a hundred thousand partitions.
+        // The session is filled without the cache's lock, because a request can name a hundred thousand
+        // partitions.
         for partition in wanted {
             session.put(partition.clone());
             if !self.may_have(session.size_bytes(), request.follower) {
@@ -180,12 +186,13 @@ impl FetchSessions {
 
         let epoch = expected.checked_add(1).unwrap_or(1);
         session.epoch = epoch;
+        // Wake an earlier request of this session that still waits for records.
         session.watch.wake_all();
 
         let old_bytes = session.size_bytes();
         forgotten.iter().for_each(|key| session.remove(key));
-        // They are marked as changed in the session, because the next request may arrive before this one has
-        // read them.
+        // Mark the wanted partitions as changed in the session itself, because the next request may arrive
+        // before this request has read them.
         session.watch.mark_all(wanted.iter().map(|partition| &partition.key));
         for partition in wanted {
             session.put(partition);
@@ -199,7 +206,8 @@ impl FetchSessions {
         Ok(SessionFetch { id: request.id, session: shared, epoch })
     }
 
-    /// Updates the size of a session. Removes a session that no longer fits.
+    /// Updates the size of the request's session, and evicts other sessions if it needs more room. If the
+    /// session no longer fits, this removes it and fails with [`SessionError::NotFound`].
     fn resize(&self, request: SessionRequest, size_bytes: usize, now: Duration) -> Result<(), SessionError> {
         let mut slots = self.slots.lock();
         let Some(slot) = slots.by_id.get_mut(&request.id) else { return Ok(()) };
@@ -217,11 +225,14 @@ impl FetchSessions {
         Err(SessionError::NotFound(request.id))
     }
 
+    /// Whether a single session may be this large. `is_followers` says whether it belongs to a follower.
     fn may_have(&self, size_bytes: usize, is_followers: bool) -> bool {
         size_bytes <= if is_followers { self.bytes_max } else { self.bytes_max / CONSUMER_PART }
     }
 
-    /// Removes sessions until `count` more with `size_bytes` fit. Returns whether they fit.
+    /// Evicts sessions until there is room for `count` more sessions and `size_bytes` more bytes. Returns
+    /// whether there is room now. With `is_followers`, the room is for a follower, so consumers' sessions are
+    /// evicted even if they are in use.
     fn evict_until_fits(
         &self,
         slots: &mut CachedSessions,
@@ -260,7 +271,7 @@ fn new_id(slots: &CachedSessions) -> i32 {
     }
 }
 
-/// Removes unused sessions until `stop`.
+/// Removes unused sessions periodically, until `stop` is cancelled.
 pub async fn run(fetches: Arc<Fetches>, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(SWEEP_INTERVAL)).await.is_some() {
         fetches.sessions.drop_unused(fetches.cx.clock.elapsed());

@@ -7,16 +7,22 @@
 //!     +---all left-------+      +---- a member joins, changes, leaves, dies, does not sync ------+
 //! ```
 //!
-//! Protocol types, metadata and assignments are opaque, except the topic names in the metadata of protocol
-//! type `consumer` ([`subscription`]): offsets of subscribed topics do not expire. Clients alone choose
-//! between eager and cooperative rebalancing. A record is written when a generation gets its assignment, when
-//! a static member is replaced in a stable generation, when a group is created and when it becomes empty. As
-//! in Kafka, all other state is lost with the coordinator: members get UNKNOWN_MEMBER_ID or
-//! ILLEGAL_GENERATION and join again.
+//! A JoinGroup or SyncGroup request is *parked* while its response waits for the rebalance.
 //!
-//! Unlike Kafka, the first rebalance of an empty group waits adaptively ([`rebalance`]).
+//! The coordinator does not interpret protocol types, metadata and assignments, so the clients alone choose
+//! between eager and cooperative rebalancing. The exception is the protocol type `consumer`: the coordinator
+//! reads the topic names in its metadata ([`subscription`]), because offsets of subscribed topics do not
+//! expire.
 //!
-//! Read first: [`join`], then [`rebalance`], [`sync`].
+//! A group is written to `__consumer_offsets` when a join creates it, when it is converted from a consumer
+//! group, when a generation gets its assignment, when a static member is replaced in a stable generation, and
+//! when it becomes empty. As in Kafka, the changes since the last of these records are lost when the
+//! coordinator moves. Members then get UNKNOWN_MEMBER_ID or ILLEGAL_GENERATION, and join again.
+//!
+//! Unlike in Kafka, the first rebalance of an empty group ends early if no more members arrive
+//! ([`rebalance`]).
+//!
+//! Read [`join`] first, and then [`rebalance`] and [`sync`].
 
 mod checks;
 mod join;
@@ -46,25 +52,28 @@ use super::records::{GroupValue, Record};
 use super::timers::TimerKey;
 use crate::group::command::Response;
 
-/// A new member whose join is parked is removed after this time, so that clients that reconnect repeatedly do
-/// not leave dead members behind (Kafka's `group.new.member.join.timeout`, a constant there too).
+/// A new member is removed if its JoinGroup request has waited this long for the rebalance, so that clients
+/// that reconnect repeatedly do not leave dead members behind. This is Kafka's
+/// `group.new.member.join.timeout`, which is a constant there too.
 pub const NEW_MEMBER_JOIN_TIMEOUT_MS: Millis = 5 * 60 * 1000;
 
-/// The protocol type of consumers. Their metadata contains topics.
+/// The protocol type of consumers. The metadata of such members names the topics that they subscribe to.
 pub const CONSUMER: &str = "consumer";
 
-/// A classic group. Also used for a group that has only offsets (no protocol type, no members).
+/// A group of the classic protocol. A group that only has committed offsets is a classic group too, without a
+/// protocol type and without members.
 #[derive(Debug, Default)]
 pub struct ClassicGroup {
     pub group: Name,
     pub phase: Phase,
-    /// When (wall clock) the phase began; `None` if the record does not contain it.
+    /// The wall-clock time at which the phase began. `None` if the group was loaded from a record without
+    /// this time.
     pub since: Option<Millis>,
-    /// Its generation: 0 before the first.
+    /// The group's generation, or 0 before the first rebalance has ended.
     pub generation: i32,
     /// The protocol type; `None` if the group never had members.
     pub protocol_type: Option<Name>,
-    /// The protocol chosen.
+    /// The protocol that was chosen for the generation. For consumers, it is the name of an assignor.
     pub protocol: Option<Name>,
     /// The member that assigns the partitions.
     pub leader: Option<Name>,
@@ -72,33 +81,35 @@ pub struct ClassicGroup {
     pub members: BTreeMap<Name, Member>,
     /// Member ids that were returned to clients but not used yet (KIP-394).
     pub pending: BTreeSet<Name>,
-    /// Static members: instance id to member id.
+    /// The member id of each static member, by its `group.instance.id`.
     static_members: BTreeMap<Name, Name>,
     /// Number of members that support each protocol.
     supported: Counts,
     /// Memory of the members in bytes, bounded by `group_bytes_max`.
     members_bytes: usize,
-    /// Number of members with a parked join.
+    /// The number of members whose JoinGroup request waits for its response.
     awaiting_join: usize,
     /// The topics that the generation subscribes to; `None` if unknown.
     pub topics: Option<BTreeSet<Name>>,
-    /// The group has no records and needs none: all joins so far were refused.
+    /// Whether the group is new, and [`ClassicGroup::write`] has not written it yet. If its first join is
+    /// refused, such a group can be dropped without a tombstone.
     unwritten: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub enum Phase {
-    /// It has no members.
+    /// The group has no members.
     #[default]
     Empty,
     /// Members are joining.
     Preparing {
-        /// Set if the group was empty before: latest end (elapsed time) of the wait for more members.
+        /// Set only in the first rebalance of an empty group: the time, as in [`Now::elapsed_ms`], at which
+        /// the wait for more members ends at the latest.
         initial_until_ms: Option<Millis>,
     },
-    /// The leader is assigning.
+    /// The members have joined, and the leader is assigning the partitions.
     Completing {
-        /// Members that have not synced.
+        /// The members that have not sent SyncGroup yet.
         unsynced: BTreeSet<Name>,
     },
     /// The generation has its assignment.
@@ -109,12 +120,12 @@ pub enum Phase {
 }
 
 impl ClassicGroup {
-    /// A group without members, not written yet.
+    /// Returns a group without members, which is not written to `__consumer_offsets` yet.
     pub fn new(group: Name, now: Now) -> Self {
         Self { group, since: Some(now.wall_ms), unwritten: true, ..Self::default() }
     }
 
-    /// A group from its log record.
+    /// Restores a group from its record in `__consumer_offsets`.
     pub fn replayed(group: Name, value: GroupValue) -> Self {
         let protocol = value.protocol;
         let members = value.members.into_iter();
@@ -132,8 +143,9 @@ impl ClassicGroup {
         replayed
     }
 
-    /// A group from its parts: stable, or empty without members. Writes no record and starts no session: see
-    /// [`ClassicGroup::write`] and [`ClassicGroup::loaded`]. An empty protocol type counts as none.
+    /// Builds a stable group, or an empty group if there are no `members`. An empty protocol type counts as
+    /// none. This writes no record and starts no session timeout: see [`ClassicGroup::write`] and
+    /// [`ClassicGroup::loaded`].
     pub fn assembled(
         group: Name,
         generation: i32,
@@ -157,7 +169,8 @@ impl ClassicGroup {
         assembled
     }
 
-    /// Runs after the shard was loaded: restarts the sessions of the members.
+    /// Restarts the session timeouts of the members, and begins a rebalance if the group needs one. Call this
+    /// after the group was loaded from `__consumer_offsets`.
     pub fn loaded(&mut self, context: &mut Context<'_>) {
         for member in self.members.keys() {
             self.arm_session(context, member);
@@ -165,14 +178,15 @@ impl ClassicGroup {
         if self.members.len() > context.settings.max_size {
             self.prepare_rebalance(context, &Reason::of("the group is larger than group.max.size"));
         } else if self.leader.is_none() && !self.members.is_empty() {
-            // The group was converted from a consumer group and still has to rebalance. Otherwise the
-            // partitions of members that left then would have no owner.
+            // Members without a leader mean that the group was converted from a consumer group, and has not
+            // rebalanced since. Without a rebalance, the partitions of the members that left at the
+            // conversion would have no owner.
             let why = Reason::of("the group was downgraded from the consumer protocol");
             self.prepare_rebalance(context, &why);
         }
     }
 
-    /// Its state in Kafka's terms.
+    /// Returns the group's state in Kafka's terms.
     pub const fn state(&self) -> GroupState {
         match self.phase {
             Phase::Empty => GroupState::Empty,
@@ -182,7 +196,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Its protocol type, empty if it has none.
+    /// Returns the group's protocol type, or an empty name if the group has no protocol type.
     pub fn protocol_type(&self) -> Name {
         self.protocol_type.clone().unwrap_or_default()
     }
@@ -197,7 +211,7 @@ impl ClassicGroup {
         self.leader.as_deref() == Some(member)
     }
 
-    /// Writes the present state: a generation with its assignment, or an empty group.
+    /// Writes the group to `__consumer_offsets`: a generation with its assignment, or an empty group.
     pub fn write(&mut self, context: &mut Context<'_>) {
         self.unwritten = false;
         let protocol = self.protocol.as_deref();
@@ -217,8 +231,8 @@ impl ClassicGroup {
         context.write(Record::Group { group: self.group.clone(), value: None });
     }
 
-    /// Called when the group changes its kind: answers every parked request with `error` and cancels all
-    /// deadlines.
+    /// Answers every waiting JoinGroup and SyncGroup request with `error`, and cancels all timers of the
+    /// group. Call this when a group of another kind replaces this group.
     pub fn abandon(&mut self, context: &mut Context<'_>, error: ErrorCode) {
         let members: Vec<Name> = self.members.keys().cloned().collect();
         for member in &members {
@@ -237,7 +251,8 @@ impl ClassicGroup {
         self.since = Some(now.wall_ms);
     }
 
-    /// Restarts the session of `member`.
+    /// Restarts the session timeout of `member`. A new member gets [`NEW_MEMBER_JOIN_TIMEOUT_MS`] instead of
+    /// its own timeout.
     fn arm_session(&self, context: &mut Context<'_>, member: &Name) {
         if let Some(known) = self.members.get(member) {
             let timeout_ms =
@@ -247,7 +262,7 @@ impl ClassicGroup {
         }
     }
 
-    /// Adds a member. The first one becomes the leader.
+    /// Adds a member, which becomes the leader if the group has no leader.
     fn add(&mut self, id: Name, member: Member) {
         if let Some(instance) = &member.instance {
             self.static_members.insert(instance.clone(), id.clone());
@@ -259,9 +274,9 @@ impl ClassicGroup {
         self.members.insert(id, member);
     }
 
-    /// Removes a member or a pending id, with its deadline. A parked request is answered with
-    /// UNKNOWN_MEMBER_ID, so that a client that is still connected joins again. If the member was the leader,
-    /// another one becomes leader.
+    /// Removes a member or a pending member id, and cancels its timer. A waiting request of the member is
+    /// answered with UNKNOWN_MEMBER_ID, so that a client that is still connected joins again. If the member
+    /// was the leader, another member becomes the leader.
     fn remove(&mut self, context: &mut Context<'_>, member: &Name) {
         self.release(context, member, ErrorCode::UnknownMemberId);
         context.timers.cancel(&TimerKey::Session(self.group.clone(), member.clone()));
@@ -282,14 +297,15 @@ impl ClassicGroup {
         }
     }
 
-    /// Answers the parked request of `member`, if any, with `error`. Returns whether there was one.
+    /// Answers the waiting JoinGroup or SyncGroup request of `member` with `error`. Returns whether a request
+    /// was waiting.
     fn release(&mut self, context: &mut Context<'_>, member: &Name, error: ErrorCode) -> bool {
         let Some(known) = self.members.get_mut(member) else { return false };
         match std::mem::take(&mut known.waiting) {
             Waiting::No => return false,
             Waiting::Join(ticket) => {
                 self.awaiting_join -= 1;
-                // As in Kafka, the response contains no member id with UNKNOWN_MEMBER_ID.
+                // As in Kafka, a response with UNKNOWN_MEMBER_ID contains no member id.
                 let returned_id =
                     if error == ErrorCode::UnknownMemberId { Name::default() } else { member.clone() };
                 context.respond(ticket, Response::Join(JoinGroupResponse::refused(error, returned_id)));
@@ -301,7 +317,8 @@ impl ClassicGroup {
         true
     }
 
-    /// Adds or subtracts the protocols and the size of `member`. A protocol that it lists twice counts once.
+    /// Adds the protocols and the size of `member` to the group's totals, or subtracts them if `added` is
+    /// false. A protocol that the member lists twice counts once.
     fn count_protocols(&mut self, member: &Member, added: bool) {
         let names: BTreeSet<&Name> = member.protocols.iter().map(|protocol| &protocol.name).collect();
         if added {

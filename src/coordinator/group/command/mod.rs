@@ -1,5 +1,10 @@
-//! The commands and responses of a group shard. If a Kafka request contains all that the shard needs, the
-//! request itself is the command, and the shard returns Kafka's response.
+//! The commands and responses of a group *shard*: the state machine for all groups in one partition of
+//! `__consumer_offsets`. If a Kafka request contains all that the shard needs, the request itself is the
+//! command, and the shard returns Kafka's response.
+//!
+//! Callers do not build a [`Command`] themselves. They pass a request, or a type such as [`DescribeClassic`],
+//! to `ask`, which turns it into its command and returns the contents of the matching [`Response`]. The
+//! `ask!` table in `group/shard/mod.rs` pairs the types.
 
 pub(super) mod description;
 mod visible_topics;
@@ -20,13 +25,14 @@ pub use ketcd_protocol::messages::share_group::{
 use ketcd_protocol::records::marker::EndMarker;
 pub use visible_topics::VisibleTopics;
 
-/// A name sent by a client: of a group, a member, an instance or a topic. Cheap to clone.
+/// The name of a group, a member, a static instance or a topic, as a client has sent it. It is cheap to
+/// clone.
 pub type Name = Arc<str>;
 
-/// Partitions of topics by name.
+/// Topic names, each with partition numbers of that topic.
 pub type PartitionsByName = Vec<(Name, Vec<i32>)>;
 
-/// A request to a shard.
+/// A request to a shard, which is the state machine for the groups in one partition of `__consumer_offsets`.
 #[derive(Debug, Clone)]
 pub enum Command {
     Join(JoinGroup),
@@ -53,11 +59,12 @@ pub enum Command {
     InitializedPartitions(Name),
     AlterStartOffsets(AlterStartOffsets),
     DeleteStartOffsets(DeleteStartOffsets),
-    /// The task of this share group has ended.
+    /// Tells a share group that the share coordinators have carried out its [`StateChange`], or have failed
+    /// to. This command has no response of its own.
     StatesChanged(Name, Result<(), ErrorCode>),
 }
 
-/// The response to the [`Command`] of the same name.
+/// The response to the [`Command`] of the same name. [`Command::StatesChanged`] has no response.
 #[derive(Debug, Clone, PartialEq)]
 pub enum Response {
     Join(JoinGroupResponse),
@@ -80,33 +87,34 @@ pub enum Response {
     DescribeShare(DescribedShareGroup),
     InitializedPartitions(Partitions),
     AlterStartOffsets(Result<(), ErrorCode>),
-    /// The topics that had start offsets.
+    /// The topics that had start offsets before the deletion.
     DeleteStartOffsets(Result<BTreeSet<TopicId>, ErrorCode>),
 }
 
-/// ListGroups: every group of the shard. The caller applies the filters.
+/// Asks for every group of the shard (ListGroups). The caller applies the request's filters.
 #[derive(Debug, Clone, Copy)]
 pub struct List;
 
-/// DescribeGroups of one group.
+/// Asks for the description of one classic group (DescribeGroups).
 pub struct DescribeClassic(pub Name);
 
-/// ConsumerGroupDescribe of one group.
+/// Asks for the description of one consumer group (ConsumerGroupDescribe).
 pub struct DescribeConsumer(pub Name);
 
-/// DeleteGroups of one group: NONE, GROUP_ID_NOT_FOUND or NON_EMPTY_GROUP.
+/// Deletes one group (DeleteGroups). The response is an error code, such as NONE, GROUP_ID_NOT_FOUND or
+/// NON_EMPTY_GROUP.
 pub struct DeleteGroup(pub Name);
 
-/// ShareGroupDescribe of one group.
+/// Asks for the description of one share group (ShareGroupDescribe).
 pub struct DescribeShare(pub Name);
 
-/// The partitions in which a share group has a state.
+/// Asks for the partitions for which a share group has state in the share coordinators.
 pub struct InitializedPartitions(pub Name);
 
-/// Start offsets by topic and partition.
+/// The start offsets of a share group, by topic and partition.
 pub type StartOffsets = BTreeMap<(TopicId, i32), i64>;
 
-/// Resets the start offsets of a share group without members. Creates the group if there is none.
+/// Resets the start offsets of a share group without members. Creates the group if it does not exist.
 #[derive(Debug, Clone)]
 pub struct AlterStartOffsets {
     pub group: Name,
@@ -120,7 +128,8 @@ pub struct DeleteStartOffsets {
     pub topics: BTreeSet<TopicId>,
 }
 
-/// The task of a share group: a request to the share coordinators.
+/// A request that a share group needs the broker to send to the share coordinators. The outcome comes back as
+/// [`Command::StatesChanged`].
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum StateChange {
     Initialize { state_epoch: i32, offsets: StartOffsets },
@@ -140,15 +149,17 @@ pub struct TransactionOffsetCommit {
     /// The offsets, and the member that commits them.
     pub commit: OffsetCommit,
     pub producer: Producer,
-    /// The number from [`TransactionOffsetCommitResult::Unverified`], after the transaction coordinator has
-    /// confirmed that the group's partition belongs to the transaction.
+    /// `None` in the first attempt. After the transaction coordinator has confirmed that the group's
+    /// partition belongs to the transaction, this is the token from
+    /// [`TransactionOffsetCommitResult::Unverified`].
     pub verification: Option<u64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum TransactionOffsetCommitResult {
-    /// Nothing was written. The transaction coordinator must confirm the transaction; then the request can be
-    /// repeated with this number. The response has another number if the transaction ended in between.
+    /// Nothing was written. The caller must let the transaction coordinator confirm the transaction, and then
+    /// repeat the request with this token as `verification`. If the transaction has ended meanwhile, the
+    /// result is `Unverified` again, with a new token.
     Unverified(u64),
     Done(PartitionErrors),
 }

@@ -1,8 +1,25 @@
 //! Opens a log's files (rules S7, S9, B3). A new log gets an empty segment. A log that was closed cleanly
-//! continues where it ended ([`super::clean`]). Any other log is recovered: [`super::unsynced`] finds its
-//! end, and this file fits its offsets, checkpoints and leader epochs to that end.
+//! continues where it ended ([`super::clean`]). Any other log is recovered: [`super::unsynced`] finds the end
+//! of the log, and this file fits the log's offsets, checkpoints and leader epochs to that end.
 //!
-//! The *list* is the file `ketcd-segments`. The [head of this crate](crate) explains its *rows* and *points*.
+//! The *segment list* is the file `ketcd-segments`. A *row* of the list describes a segment up to a position,
+//! and a *note* states a fact about the whole log. A *point* is a row with a producer snapshot at the same
+//! offset. Recovery reads only the batches after the last point. The *recovery point* is something else: as
+//! in Kafka, it is the offset up to which the log is synced. A *hole* is a range of offsets whose records are
+//! missing or damaged.
+//!
+//! # Example
+//!
+//! The power fails while a log has the offsets 0 to 119. Its recovery point and its last point are at offset
+//! 100, and the checkpoint of its high watermark says 120. The batch at offset 115 is only half on the disk.
+//!
+//! 1. Recovery reads the batches from offset 100 on, and ends the log at offset 115.
+//! 2. It forgets the leader epochs that begin at 115 or later, and lowers the checkpoint to 115.
+//! 3. It restores the state of the producers from the snapshot at offset 100 and the batches after it.
+//! 4. It writes a point at offset 115.
+//!
+//! If the files had ended at offset 90, synced records would be missing, and the log would stay closed
+//! ([`Unusable::EndMissing`]).
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
@@ -38,9 +55,9 @@ use crate::segment::list::{Notes, Rows};
 use crate::segment::listing::Listing;
 use crate::segment::scan::Scan;
 
-/// Opens the files of a closed log, publishes its segments and returns its writer. With `accepts_damage`, the
-/// log may end before records that it once had, and is truncated at its first damaged batch. Waits for the
-/// disk.
+/// Opens the files of a closed log, makes its segments visible to readers, and returns its writer. With
+/// `accepts_damage`, the log may end before records that it once had, and is truncated at its first damaged
+/// batch. Waits for the disk.
 ///
 /// Errors: [`Unusable::Corrupt`] or [`Unusable::EndMissing`] if records are damaged or missing, in which case
 /// the damaged files stay as they are. Any other failure is returned as an I/O error.
@@ -59,6 +76,7 @@ pub(crate) fn open(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Res
     log.set_segments(Some(segments));
     log.recovered.store(true, Ordering::Release);
 
+    // If the log was compacted, make sure that the segment list says so. The log goes on if this write fails.
     log.report_optional(gaps::restore_note(log));
     if !is_at_point {
         log.report_point(writer.write_point(log));
@@ -66,17 +84,21 @@ pub(crate) fn open(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Res
     Ok(writer)
 }
 
+/// Creates, reopens or recovers the files of a log, depending on how the log was `closed`.
 fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
     if matches!(closed, Closed::New) {
         let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
         if listing.is_some_and(|listing| !listing.bases.is_empty()) {
-            // No known case leads here, but a new log must never write over another one.
+            // No known case leads here, but a new log must never write over another log. Set the old files
+            // aside as a stray: a log that stays on the disk, but is not served.
             keep(&log.log_dir(), log.partition(), Offset::ZERO, NAME_IS_TAKEN)?;
         }
         // After a crash, the checkpoint files may still have the offsets of a deleted log with the same name.
         log.log_dir().forget([log.partition()].into_iter())?;
         return Opened::empty(log, 0);
     }
+    // Complete or undo the replacements of segments that a crash has interrupted. Then restore the cleaner's
+    // checkpoint, or the gaps that compaction has left would count as damage.
     swap::settle(log)?;
     gaps::restore_checkpoint(log)?;
     if let Closed::Clean { active_base, active_position } = *closed {
@@ -91,7 +113,7 @@ fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<O
 /// The writer and the segments of a log whose files were opened, before readers can see them.
 pub(super) struct Opened {
     pub writer: Writer,
-    /// All segments except the active segment, which `writer` has.
+    /// All segments except the active segment, which is in `writer`.
     pub segments: Vec<Arc<Segment>>,
     /// Whether a row in `ketcd-segments` covers all batches of the active segment.
     pub has_row: bool,
@@ -100,7 +122,7 @@ pub(super) struct Opened {
 impl Opened {
     fn empty(log: &Log, base_offset: i64) -> Result<Self, FileError> {
         let writer = create(log, base_offset)?;
-        // The log may still know a transaction that was open in files that it has lost since.
+        // The log may still remember an open transaction from files that are gone now.
         log.set_undecided(OngoingTransactions::default());
         Ok(Self { writer, segments: Vec::new(), has_row: true })
     }
@@ -111,9 +133,11 @@ impl Opened {
         is_empty || (self.has_row && log.list.has_point(self.writer.end.offset))
     }
 
-    /// Whether a clean close would add nothing to the files. This is false for an empty active segment,
-    /// because only synced records prove that the segment's directory entry is synced too.
+    /// Whether the files are already as a clean close would leave them: all records are synced, the time
+    /// index lacks no entry, and the log ends at a point. An empty active segment never qualifies, because
+    /// its directory entry may not be synced.
     fn is_as_closed(&self, log: &Log) -> bool {
+        // This is a copy, so `next_time_entry` does not change the writer.
         let mut end = self.writer.end;
         let is_synced = end.position > 0 && log.recovery_point().get() == end.offset;
         is_synced && end.next_time_entry().is_none() && self.is_at_point(log)
@@ -165,12 +189,17 @@ pub(crate) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, file_byt
     }
 }
 
-/// Recovers a log after an unclean stop. Keeps everything up to the first bad batch after the recovery point.
+/// Recovers a log after an unclean stop, after a failed change of its files, or if its files have changed
+/// since a clean close. Keeps everything up to the first bad batch after the recovery point.
+///
+/// `accepts_damage` allows the log to lose records that it once had. `has_readers` says that readers may
+/// still have the last file mapped, so that the file must not shrink.
 fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Opened, FileError> {
     let accepts_damage = accepts_damage || mutated(Mutation::S9CutAndGoOn);
     let start = log.log_start_offset().get();
     let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
     if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
+        // Without segments, the log ends at its start offset. Fail if it is known to have had later records.
         log.check_end(start)?;
     }
     let Some(mut listing) = listing else { return begin_without_segments(log, start) };
@@ -189,6 +218,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         write_topic_id(log)?;
     }
     if log.log_dir().lost.pages {
+        // The machine has restarted, so unsynced pages may be gone. Rows beyond the recovery point may
+        // describe batches that never reached the disk.
         rows.retain(|row| row.end.offset <= log.recovery_point().get());
     }
     let mut recovered =
@@ -211,8 +242,9 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         return begin_without_segments(log, start);
     }
     let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
-    // If a checksum confirms the start offset, any records between it and the first segment were lost, and
-    // must show as a hole. Otherwise the log begins no earlier than its first segment.
+    // If the checkpoint of the log start offsets has a valid checksum, `start` is reliable. Any records
+    // between `start` and the first segment were then lost, and must show as a hole. Otherwise, raise `start`
+    // to the first segment.
     let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
     let start = if is_certain { start } else { start.max(first_base) };
     log.change_epochs(|epochs| {
@@ -224,7 +256,8 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         log.store_offset(Checkpoint::RecoveryPoint, offset(recovery_point))?;
     }
     if log.high_watermark().get() > end || log.cleaned_offset() > Some(end) {
-        // New records at these offsets must not count as cleaned, nor as committed after another crash.
+        // Lower the checkpoints of the high watermark and of the cleaner to `end`. Otherwise new records at
+        // these offsets would count as compacted, or as committed after another crash.
         log.limit_checkpoints(end)?;
     }
     log.set_offsets(start, end, recovery_point);
@@ -306,8 +339,8 @@ pub(crate) fn remove_files(
     Ok(())
 }
 
-/// Empties `leader-epoch-checkpoint` on the disk. Call it if the segments are gone, or if recovery is to read
-/// the leader epochs from their batches.
+/// Empties `leader-epoch-checkpoint` on the disk. Call this if the segments are gone, or to make recovery
+/// read the leader epochs from the batches.
 pub(crate) fn forget_epochs(log: &Log) -> std::io::Result<()> {
     log.epochs.is_dirty.store(true, Ordering::Release);
     write_epochs(&log.log_dir().volume, &log.directory(), &[])
