@@ -66,7 +66,8 @@ impl TierLeader {
         self.status.lock().loss = error.is_loss().then(|| Loss { offsets, error: error.clone() });
     }
 
-    /// Gives up the unreadable records of the remote segments and gaps within `offsets`. All others stay.
+    /// Gives up the unreadable records of the remote segments and gaps within `offsets`. [`crate::salvage`]
+    /// says which intact records of a damaged remote segment go with them.
     pub async fn give_up(self: &Arc<Self>, offsets: Range<Offset>, who: &str) -> TierResult {
         self.storage.store.check_writable()?;
         let leader = Arc::clone(self);
