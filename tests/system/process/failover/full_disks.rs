@@ -176,6 +176,10 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
         std::fs::read_to_string(&checkpoint).is_ok_and(|text| text.contains(&format!("t 0 {RECORDS}\n")))
     };
     eventually("the high watermark is stored", is_stored).await;
+
+    // A follower in the ELR would otherwise race with the restart for the leadership.
+    cluster.brokers.freeze(2);
+    cluster.brokers.freeze(3);
     cluster.brokers.kill(1);
     cluster.brokers.restart(1).await;
     eventually("the leader refuses to tell its end", async || {
@@ -184,13 +188,15 @@ async fn trim_works_while_a_new_leader_cannot_tell_its_end() {
             == ErrorCode::OffsetNotAvailable
     })
     .await;
+    cluster.brokers.thaw(2);
+    cluster.brokers.thaw(3);
 
     let trim = |before: &str| {
         let command = format!("topic trim t --before {before} --yes --timeout 100s -o json");
         run(&cluster.brokers, 1, &command).json()[0]["start_offset"].as_i64().unwrap()
     };
-    // The full followers go online when their leader dies. They may have room for some of the records, which
-    // are then committed.
+    // The full followers may go online after the change of the leader epoch. If they have room for some of
+    // the records, those are then committed.
     let ends = i64::from(RECORDS)..i64::from(RECORDS + UNCOMMITTED);
     assert_eq!(trim("1d"), 0);
     assert!(ends.contains(&(trim("-5") + 5)));
