@@ -418,7 +418,12 @@ mod tests {
         let directory = support::directory_in_memory();
         let volume = Volume::open(directory.path()).unwrap();
         let segment = |name: &str, base_offset, partition_leader_epoch, length: usize| {
-            let mut header = BatchHeader { base_offset, partition_leader_epoch, ..BatchHeader::EMPTY };
+            let mut header = BatchHeader {
+                base_offset,
+                partition_leader_epoch,
+                last_offset_delta: 0,
+                ..BatchHeader::EMPTY
+            };
             let batch = header.write(&[1; 200 - BATCH_HEADER_BYTES]);
             volume.write_rebuildable(name, &batch[..length]).unwrap();
             (map_file(&volume, name).unwrap(), header)
