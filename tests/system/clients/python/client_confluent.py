@@ -39,6 +39,9 @@ class Member(members.Member):
         if c.get("session_ms") is not None and not new:
             self.config["session.timeout.ms"] = c["session_ms"]
             self.config["heartbeat.interval.ms"] = members.HEARTBEAT_MS
+            # If a broker dies before it answers the first Metadata request of a subscription, librdkafka
+            # sends no JoinGroup until its next periodic refresh, which is five minutes later by default.
+            self.config["topic.metadata.refresh.interval.ms"] = 10_000
         self.incremental = new or c.get("strategy") == "cooperative-sticky"
 
     def open(self):
