@@ -265,15 +265,16 @@ fn data_that_is_removed_under_a_running_broker_does_not_block_the_next_start() {
     let laptop = Laptop(directory());
     let dev = |options: &str| format!("ketcd dev --data data {options}");
 
+    // `rm` fails if a broker creates a file in a folder that it has just emptied, so the scripts repeat it.
     for options in ["", "--tiered", "--nodes 3"] {
-        let script =
-            "echo hi | ketcd topic produce t && rm -r data; ketcd topic create late --timeout 2s; true";
+        let script = "echo hi | ketcd topic produce t && until rm -rf data; do :; done; ketcd topic create \
+            late --timeout 2s; true";
         assert_eq!(laptop.run(&format!("{} -- sh -c '{script}'", dev(options))).0, 0);
         assert!(!laptop.0.path().join("data").exists(), "{options}: the folder is back");
     }
 
-    let script =
-        "echo hi | ketcd topic produce t && rm -r data/*; ketcd topic create late --timeout 2s; true";
+    let script = "echo hi | ketcd topic produce t && until rm -rf data/*; do :; done; ketcd topic create \
+        late --timeout 2s; true";
     assert_eq!(laptop.run(&format!("{} -- sh -c '{script}'", dev(""))).0, 0);
     let (code, text) = laptop.run(&format!("{} -- ketcd topic list -o json", dev("")));
     assert!(code == 0 && text.starts_with("[]"), "{text}");
