@@ -50,12 +50,7 @@ impl Etcd {
         };
         let for_clients = listen_url(&plan.listener).await?;
         let for_peers = listen_url(&plan.listener.for_peers()).await?;
-        if MemberData::of(data) == MemberData::Used {
-            check_same_cluster(quorum, &member).await?;
-        } else {
-            wait_while_earlier_cluster_lacks_quorum(quorum, &member).await?;
-        }
-        let state = initial_cluster_state(&member, &quorum.client(), ADMITTED_WITHIN).await?;
+        let state = prepare_cluster(quorum, &member).await?;
 
         let mut command = command();
         command.args(FIXED_OPTIONS).arg("--data-dir").arg(data).args([
@@ -108,6 +103,24 @@ impl Etcd {
                 "start the container again; if etcd says that this member was removed, give it a new volume",
             )),
             None => Ok(()),
+        }
+    }
+}
+
+/// Makes the cluster ready for this member, and returns the member's `--initial-cluster-state`.
+async fn prepare_cluster(quorum: &Quorum, member: &Member<'_>) -> Outcome<&'static str> {
+    loop {
+        if MemberData::of(member.data) == MemberData::Used {
+            check_same_cluster(quorum, member).await?;
+        } else {
+            wait_while_earlier_cluster_lacks_quorum(quorum, member).await?;
+        }
+
+        // A cluster whose members respond too slowly looks like a new one. It cannot be new if another voter
+        // has seen this member run, and etcd would then refuse to start.
+        let state = initial_cluster_state(member, &quorum.client(), ADMITTED_WITHIN).await?;
+        if state != "new" || !is_remembered(quorum, member.peer_url).await {
+            return Ok(state);
         }
     }
 }
