@@ -247,7 +247,7 @@ macro_rules! default_value {
 }
 
 /// Gives a declared request and its response the traits of the crate `kafka-protocol`, which handlers and
-/// [`ketcd_client::BrokerConn`] expect.
+/// `ketcd_client::BrokerConn` expect.
 macro_rules! api {
     ($key:literal: $request:ident -> $response:ident) => {
         impl kafka_protocol::protocol::Request for $request {
