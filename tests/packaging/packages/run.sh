@@ -39,11 +39,13 @@ produce_and_consume() {
 }
 
 cd "$work"
-# A package has no profiles of the workspace, and debug information would slow its verification.
+# A package has no profiles of the workspace, and debug information would slow its build.
 export CARGO_TARGET_DIR=$work/target CARGO_PROFILE_DEV_DEBUG=false
 git clone --quiet "$repository" clone
 
-"$cargo" package --locked --manifest-path clone/Cargo.toml
+# The installation below compiles every package. Cargo's own verification would compile the lower crates again
+# for each crate above them, because their features differ.
+"$cargo" package --locked --no-verify --manifest-path clone/Cargo.toml
 unpack
 "$cargo" install --locked --root from-packages --path unpacked/ketcd "$@"
 produce_and_consume from-packages
