@@ -15,7 +15,7 @@ unpack() {
     for package in "$CARGO_TARGET_DIR"/package/*.crate; do
         name=$(basename "${package%-[0-9]*}")
         tar -xf "$package" -C unpacked --one-top-level="$name" --strip-components=1
-        [ "$name" = ketcd ] || echo "patch.crates-io.$name.path = '$name'" >>unpacked/.cargo/config.toml
+        [[ $name = ketcd || $name = ketcd-sim ]] || echo "patch.crates-io.$name.path = '$name'" >>unpacked/.cargo/config.toml
     done
     # This notes their paths in the lock file, and keeps the versions of all other crates.
     (cd unpacked/ketcd && "$cargo" update --workspace)
