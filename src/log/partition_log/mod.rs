@@ -596,6 +596,12 @@ impl Log {
     }
 }
 
+/// Returns the base offset of the first of a log's `segments`, or 0 if there are none. An open log has no
+/// segments for a moment while it restarts empty.
+fn first_offset(segments: &[Arc<Segment>]) -> Offset {
+    segments.first().map_or(Offset::ZERO, |segment| offset(segment.base_offset()))
+}
+
 fn are_in_order(segments: &[Arc<Segment>]) -> bool {
     segments.is_sorted_by(|one, next| one.base_offset() < next.base_offset())
 }

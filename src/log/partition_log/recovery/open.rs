@@ -45,6 +45,7 @@ use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::log_dir::on_disk::{read_topic_id, write_epochs};
 use crate::log_dir::strays::{NAME_IS_TAKEN, keep};
 use crate::partition_log::Log;
+use crate::partition_log::first_offset;
 use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer::{Writer, jitter_ms};
 use crate::partition_log::writer_queue::Closed;
@@ -344,10 +345,4 @@ pub(crate) fn remove_files(
 pub(crate) fn forget_epochs(log: &Log) -> std::io::Result<()> {
     log.epochs.is_dirty.store(true, Ordering::Release);
     write_epochs(&log.log_dir().volume, &log.directory(), &[])
-}
-
-/// Returns the base offset of the first of a log's `segments`, or 0 if there are none. An open log has no
-/// segments for a moment while it restarts empty.
-pub(crate) fn first_offset(segments: &[Arc<Segment>]) -> Offset {
-    segments.first().map_or(Offset::ZERO, |segment| offset(segment.base_offset()))
 }

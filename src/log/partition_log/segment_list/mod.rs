@@ -35,6 +35,7 @@ use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
 use self::kept_points::KeptPoints;
+use super::first_offset;
 use super::location::Location;
 use crate::format::file_names::SEGMENT_LIST;
 use crate::log_dir::gate;
@@ -192,7 +193,7 @@ impl SegmentList {
             return Ok(());
         }
 
-        let first = first_base_offset(segments);
+        let first = first_offset(segments).get();
         let all = Self::read(location)?;
         let mut rows = all.clone();
         rows.retain(|row| {
@@ -235,7 +236,7 @@ impl SegmentList {
         segments: &[Arc<Segment>],
         high_watermark: i64,
     ) -> io::Result<()> {
-        let unneeded = self.lock().points.take_outdated(first_base_offset(segments), high_watermark);
+        let unneeded = self.lock().points.take_outdated(first_offset(segments).get(), high_watermark);
 
         for offset in unneeded {
             if segments.binary_search_by_key(&offset, |segment| segment.base_offset()).is_err() {
@@ -297,10 +298,6 @@ fn path(location: &Location) -> String {
 /// Whether compaction has removed a tombstone or a marker, which the list must not forget (rule F9).
 fn has_removed_end(notes: Notes) -> bool {
     notes.removed_end.is_some_and(|end| end > 0)
-}
-
-fn first_base_offset(segments: &[Arc<Segment>]) -> i64 {
-    segments.first().map_or(0, |segment| segment.base_offset())
 }
 
 /// Whether the segment in `file` has the batch with which `row` ends.

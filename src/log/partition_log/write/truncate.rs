@@ -31,9 +31,8 @@ use crate::format::offset;
 use crate::log_dir::gate::{self, Permit};
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
-use crate::partition_log::recovery::open::{
-    create_segment, first_offset, forget_epochs, remove_segment, writer_after,
-};
+use crate::partition_log::first_offset;
+use crate::partition_log::recovery::open::{create_segment, forget_epochs, remove_segment, writer_after};
 use crate::partition_log::recovery::replay::{load_producers, remove_snapshots};
 use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer::Writer;
