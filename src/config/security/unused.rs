@@ -27,9 +27,8 @@ const ALSO_PROTECT: &[&str] = &[
 pub fn check(settings: &Settings, keys: &BrokerConfig, problems: &mut Vec<Problem>) {
     let mut unused = Unused::default();
     let of_all = Used::new(keys);
-    for problem in problems.iter_mut() {
-        let meant =
-            problem.key.as_deref().filter(|_| problem.is_unknown).and_then(|name| BROKER_KEYS.misspelt(name));
+    for problem in problems.iter_mut().filter(|problem| problem.is_unknown) {
+        let meant = problem.key.as_deref().and_then(|name| BROKER_KEYS.misspelt(name));
         if meant.is_some_and(|name| of_all.protects(name)) {
             problem.severity = Severity::Error;
         }

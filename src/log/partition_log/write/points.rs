@@ -165,7 +165,7 @@ impl Log {
             .volume
             .write_unless_full(&location.path(SegmentFile::Snapshot, point.offset), &point.snapshot)?;
 
-        let row = point.row.as_ref().filter(|_| has_indexes);
+        let row = if has_indexes { point.row.as_ref() } else { None };
         let added = self.list.add_point(&location, point.offset, row, self.log_dir().clock.elapsed());
 
         // Old snapshots are removed even after an error: they must not pile up while the list cannot be
