@@ -28,8 +28,8 @@ pub fn target_replicas(state: &PartitionImage) -> Vec<BrokerId> {
 /// to the replicas `target`. A `target` of `None` cancels the running move. The result is `None` if there are
 /// no substitutes.
 ///
-/// `is_unasked` tells whether a broker's replicas are moved although nobody has asked for that. Only such a
-/// broker gets a new substitute. The earlier substitutes stay in the result, because the move may be
+/// `is_unasked` tells whether a broker's replicas are moved although no operator has asked for that. Only
+/// such a broker gets a new substitute. The earlier substitutes stay in the result, because the move may be
 /// cancelled.
 pub fn displaced(
     before: &PartitionImage,

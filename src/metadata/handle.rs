@@ -128,8 +128,8 @@ impl Metadata {
     }
 
     /// Tests the link to etcd in the background, and gives up the registration if only small requests pass,
-    /// as with a wrong MTU. The lease would then be renewed for ever by a broker that can neither hand over
-    /// nor follow the metadata.
+    /// as with a wrong MTU. The lease would then be renewed indefinitely by a broker that can neither hand
+    /// over nor follow the metadata.
     pub fn resign_if_large_requests_fail(&self) {
         self.0.context.session.large_requests_doubted.notify_one();
     }

@@ -3,8 +3,8 @@
 //!
 //! The metadata image of such a broker no longer changes. The broker may be *deposed*, which means that its
 //! registration has ended and other brokers have taken over its partitions. It would still name itself as the
-//! leader for ever, and clients believe the broker to which they are connected. So it corrects its image with
-//! the leaders that other brokers name.
+//! leader indefinitely, and clients believe the broker to which they are connected. So it corrects its image
+//! with the leaders that other brokers name.
 //!
 //! If etcd is down for all brokers, no leader epoch rises, and nothing is corrected.
 
@@ -166,7 +166,7 @@ impl CorrectedImage {
             .image
             .partition(topic, index)
             .is_some_and(|corrected| corrected.leader_epoch > state.leader_epoch);
-        // A follower's role ends too. Otherwise the consumers that read from it would wait for ever.
+        // A follower's role ends too. Otherwise the consumers that read from it would wait indefinitely.
         if is_replaced || has_candidate_among(state, &self.lost) {
             Arc::new(PartitionImage { leader: None, ..PartitionImage::clone(state) })
         } else {

@@ -150,8 +150,8 @@ impl Change {
         self.altered_topic().map(subject::topic)
     }
 
-    /// Finds the change again in a later plan for the same files. It is another change if somebody has set
-    /// the value meanwhile.
+    /// Finds the change again in a later plan for the same files. It is another change if another client has
+    /// set the value meanwhile.
     pub fn key(&self) -> String {
         match &self.step {
             Step::Config(..) | Step::Quota(..) => self.to_string(),

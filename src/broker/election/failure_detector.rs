@@ -3,9 +3,9 @@
 //!
 //! Every broker keeps one idle connection to each of the next [`WATCHED_MAX`] live brokers in the ring of
 //! ids. In a cluster of any size, each broker is therefore watched by as many others as it watches. A timeout
-//! proves nothing: a silent host stays registered until its lease ends. Nor does a refusal at a remembered
-//! address, because the name may have another one now. A wrong decision costs the deposed broker a new
-//! registration, nothing else.
+//! proves nothing: a silent host stays registered until its lease ends. A refusal at a remembered
+//! address proves nothing either, because the name may have another one now. A wrong decision costs the
+//! deposed broker a new registration, nothing else.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

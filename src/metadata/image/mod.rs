@@ -209,8 +209,8 @@ impl ClusterImage {
         self.topic_by_id(id).is_none() && self.undo(id).is_none()
     }
 
-    /// Whether the topic is known to be deleted for good. Unlike [`ClusterImage::is_gone`], this is false for
-    /// a topic that may only have vanished in an accident, and whose logs an operator can adopt.
+    /// Whether the topic is known to be deleted permanently. Unlike [`ClusterImage::is_gone`], this is false
+    /// for a topic that may only have vanished in an accident, and whose logs an operator can adopt.
     pub fn is_known_as_deleted(&self, id: TopicId) -> bool {
         let had_accident =
             self.restored_revision != 0 || self.restore_generation != 0 || !self.held.is_empty();

@@ -68,7 +68,7 @@ enum Replacement {
     Deletion,
 }
 
-/// Returns what replaces the restored value for good, if no operator could want the restored value. Such a
+/// Returns what permanently replaces the restored value, if no operator could want the restored value. Such a
 /// replacement waits for no confirmation.
 fn replacement(known: &ClusterImage, fresh: &ClusterImage, lost: &Difference) -> Option<Replacement> {
     match (&lost.key, &lost.harm) {

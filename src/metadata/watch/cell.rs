@@ -45,7 +45,7 @@ impl ImageCell {
         *self.last_error.lock() = Some(why);
     }
 
-    /// Both copies change under the channel's lock, so whoever has seen an image in one of them finds no
+    /// Both copies change under the channel's lock, so a task that has seen an image in one of them finds no
     /// older one in the other.
     pub(super) fn publish(&self, image: Arc<ClusterImage>) {
         // Freeing the old image can take long, so it outlives the lock.

@@ -146,8 +146,9 @@ pub struct Partition {
     assigned: RwLock<Assigned>,
     /// What the replica does in its assigned role.
     ///
-    /// The variant changes only while the role lock is held for writing. Whoever holds both locks can rely on
-    /// these invariants, which debug builds check after each change of the role and each applied image:
+    /// The variant changes only while the role lock is held for writing. A thread that holds both locks can
+    /// rely on these invariants, which debug builds check after each change of the role and each applied
+    /// image:
     ///
     /// - The assigned role is [`Role::Leader`] if and only if this is `Single`, `Leader`, or `Starting` with
     ///   [`Start::leads`] set.

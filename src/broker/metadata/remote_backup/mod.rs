@@ -28,7 +28,7 @@ use crate::context::health::LASTING;
 const PACE: Duration = Duration::from_secs(1);
 /// The pause after a backup, for each of its kilobytes: large ones upload at most 100 KB a second.
 const PAUSE_PER_KB: Duration = Duration::from_millis(10);
-/// All backups are written again after so many backup intervals, so that a rule that expires objects leaves
+/// All backups are written again after this many backup intervals, so that a rule that expires objects leaves
 /// the newest ones.
 const RENEWAL_INTERVALS: u32 = 720;
 /// Such a rule counts in days.

@@ -1,4 +1,4 @@
-//! Closes a log's files: cleanly, after a failed change, or for good when the log is removed. A closed log
+//! Closes a log's files: cleanly, after a failed change, or permanently when the log is removed. A closed log
 //! holds no file and no memory map. Unless it was removed, its next use opens it again.
 //!
 //! A clean close writes a *point*, from which the log can be opened without reading a batch. The [head of
