@@ -12,6 +12,7 @@
 //! | module | type | subject |
 //! |---|---|---|
 //! | [`context`] | [`BrokerContext`] | configuration, metadata, logs and partitions |
+//! | [`requests`] | [`RequestMemory`] | the memory, concurrency and deadline of large requests |
 //! | `peers` | `Peers` | requests to other brokers |
 //! | [`links`], [`relay`] | | broken links between brokers, and ways around them |
 //! | [`auth`] | [`Auth`] | permissions and quotas |
@@ -79,12 +80,15 @@ pub mod relay;
 pub mod replica_fetcher;
 pub mod replicas;
 pub mod reports;
+pub mod requests;
 pub mod share;
 pub mod strays;
 #[cfg(test)]
 mod tests;
 pub mod tiering;
 pub mod transactions;
+
+pub use peers::is_broker_client_id;
 
 use std::sync::{Arc, Weak};
 
@@ -109,6 +113,7 @@ use self::metadata::{last_address, remote_backup};
 use self::peers::Peers;
 use self::replicas::{Replicas, damage, failed_disks, isr};
 use self::reports::{Reports, status};
+use self::requests::memory::RequestMemory;
 use self::share::ShareGroups;
 use self::strays::StrayLogs;
 use self::tiering::Tiering;
@@ -131,6 +136,7 @@ pub struct Broker {
     pub replicas: Arc<Replicas>,
     pub reports: Arc<Reports>,
     pub metadata_responses: MetadataResponseCache,
+    pub request_memory: RequestMemory,
 }
 
 impl Broker {
@@ -170,6 +176,7 @@ impl Broker {
                     replicas.clone(),
                 ),
                 metadata_responses: MetadataResponseCache::default(),
+                request_memory: RequestMemory::new(cx.broker_config().queued_max_request_bytes),
                 cx,
                 peers,
                 strays,

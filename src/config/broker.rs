@@ -85,6 +85,11 @@ impl BrokerConfig {
     pub fn data_thread_count(&self) -> usize {
         self.data_threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
     }
+
+    /// The memory limit for the responses that clients have not read yet.
+    pub const fn unsent_response_bytes_max(&self) -> usize {
+        self.queued_max_request_bytes / 2
+    }
 }
 
 /// Fetching takes about a third of a broker's CPU time. The limit keeps a large cluster from having hundreds

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
 use kafka_protocol::messages::delete_acls_request::DeleteAclsFilter;
@@ -16,6 +15,7 @@ use kafka_protocol::messages::{
 use kafka_protocol::protocol::StrBytes;
 use ketcd_base::types::MaybeFuture;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::{Deadline, each, let_others_run};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_security::authorizer::{
     Acl, AclEntry, AclFilter, CLUSTER, NameFilter, Operation, PatternType, Permission, ResourcePattern,
@@ -39,11 +39,16 @@ impl AsyncApi for CreateAclsRequest {
             by_resource.entry(resource.clone()).or_default().insert(entry.clone());
         }
         let who = context.who();
-        let created = by_resource.into_iter().map(|(resource, entries)| async {
-            let error = context.broker.auth.create_acls(resource.clone(), entries, &who).await.err()?;
+        let deadline = Deadline::without_timeout();
+        let created = each(by_resource, |(resource, entries)| async {
+            let created = async {
+                deadline.start_element()?;
+                context.broker.auth.create_acls(resource.clone(), entries, &who).await
+            };
+            let error = created.await.err()?;
             Some((resource, error))
         });
-        let failed: BTreeMap<_, _> = join_all(created).await.into_iter().flatten().collect();
+        let failed: BTreeMap<_, _> = created.await.into_iter().flatten().collect();
         let results = acls.into_iter().map(|acl| {
             let outcome = acl.and_then(|(resource, _)| failed.get(&resource).cloned().map_or(Ok(()), Err));
             with_outcome!(AclCreationResult::default(), outcome)
@@ -96,10 +101,12 @@ impl AsyncApi for DeleteAclsRequest {
     const VERSIONS: Versions = 1..=3;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let mut results = Vec::new();
+        let deadline = Deadline::without_timeout();
+        let mut results = Vec::with_capacity(self.filters.len());
         for filter in &self.filters {
+            let_others_run().await;
             let result = DeleteAclsFilterResult::default();
-            results.push(match delete(&context, &access, filter).await {
+            results.push(match delete(&context, &access, filter, deadline).await {
                 Ok(deleted) => result.with_matching_acls(deleted.iter().map(matching).collect()),
                 Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
             });
@@ -112,12 +119,14 @@ async fn delete(
     context: &RequestContext,
     access: &Access,
     filter: &DeleteAclsFilter,
+    deadline: Deadline,
 ) -> Result<Vec<Acl>, ApiError> {
     check(context, access, Operation::Alter)?;
     let names = [&filter.resource_name_filter, &filter.principal_filter, &filter.host_filter];
     let codes =
         [filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type];
     let filter = filter_of(names, codes)?;
+    deadline.start_element()?;
     Ok(context.broker.auth.delete_acls(&filter, &context.who()).await?)
 }
 

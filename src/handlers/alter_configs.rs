@@ -5,7 +5,6 @@
 //! - Operations: 0 set, 1 delete, 2 append, 3 subtract (the last two on lists).
 //! - Resources: 2 topic, 4 broker (empty name: all brokers), 32 group. Broker loggers (8) are not served.
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
     IncrementalAlterConfigsResponse, alter_configs_request, alter_configs_response,
@@ -14,6 +13,7 @@ use kafka_protocol::messages::{
 };
 use ketcd_broker::admin::configs::ConfigChange;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::{Deadline, each};
 use ketcd_config::{AlterOp, Change};
 
 use super::dispatch::access::{Access, Operation};
@@ -27,12 +27,14 @@ macro_rules! altered {
     ($request:ident, $context:ident, $access:ident, $change:ident, $result:ty) => {{
         let named = $request.resources.iter().map(|one| (one.resource_type, one.resource_name.clone()));
         let repeated = repeated(named);
-        let results = $request.resources.iter().map(|resource| async {
+        let deadline = Deadline::without_timeout();
+        let results = each(&$request.resources, |resource| async {
             let named = (resource.resource_type, resource.resource_name.clone());
             let altered = async {
                 let entity = config_entity(&$access, Operation::AlterConfigs, named.0, &named.1)?;
                 check_once(&repeated, &named, "resource")?;
                 let change = $change(resource)?;
+                deadline.start_element()?;
                 let who = $context.who();
                 $context.broker.admin.alter_config(entity, change, $request.validate_only, &who).await
             };
@@ -40,7 +42,7 @@ macro_rules! altered {
             let result = with_outcome!(result, altered.await);
             result.with_resource_type(named.0).with_resource_name(named.1)
         });
-        join_all(results).await
+        results.await
     }};
 }
 

@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::net::IpAddr;
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use kafka_protocol::messages::alter_client_quotas_response::{
     EntityData as EntityResult, EntryData as EntryResult,
@@ -19,6 +18,7 @@ use kafka_protocol::messages::{
 use ketcd_base::types::MaybeFuture;
 use ketcd_base::types::quota::{Quota, QuotaEntity, QuotaName};
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::{Deadline, each};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
@@ -29,8 +29,10 @@ impl AsyncApi for AlterClientQuotasRequest {
     const VERSIONS: Versions = 0..=1;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let altered = self.entries.iter().map(|entry| alter(&context, &access, entry, self.validate_only));
-        AlterClientQuotasResponse::default().with_entries(join_all(altered).await)
+        let deadline = Deadline::without_timeout();
+        let altered =
+            each(&self.entries, |entry| alter(&context, &access, entry, self.validate_only, deadline));
+        AlterClientQuotasResponse::default().with_entries(altered.await)
     }
 }
 
@@ -51,6 +53,7 @@ async fn alter(
     access: &Access,
     entry: &EntryData,
     validate_only: bool,
+    deadline: Deadline,
 ) -> EntryResult {
     let altered = async {
         access.cluster(Operation::AlterConfigs)?;
@@ -58,6 +61,8 @@ async fn alter(
         if validate_only {
             return changed(&entity, &BTreeMap::new(), &entry.ops).map(drop);
         }
+
+        deadline.start_element()?;
         let of = entity.clone();
         let changes = entry.ops.clone();
         let change = move |current: &BTreeMap<String, String>| changed(&of, current, &changes);

@@ -1,8 +1,5 @@
 //! CreatePartitions (key 37), v0-3. Increases the number of partitions of topics.
 
-use std::time::Duration;
-
-use futures_util::future::join_all;
 use kafka_protocol::messages::create_partitions_request::{
     CreatePartitionsAssignment, CreatePartitionsTopic,
 };
@@ -10,6 +7,7 @@ use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicR
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ketcd_base::types::BrokerId;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::{Deadline, each};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
@@ -27,18 +25,17 @@ impl AsyncApi for CreatePartitionsRequest {
         let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
-        let timeout = timeout(self.timeout_ms);
+        let deadline = Deadline::after(timeout(self.timeout_ms));
         let validate_only = self.validate_only;
-        let created = self.topics.into_iter().map(|topic| {
+        let created = each(self.topics, |topic| {
             let existing = image.topic(&topic.name).map_or(0, |topic| topic.partitions.len());
             let partitions = usize::try_from(topic.count).unwrap_or(0).saturating_sub(existing);
             let allowed = access.topic(Operation::Alter, &topic.name).map_err(ApiError::from);
             let counted = allowed.and_then(|()| mutations.count(if validate_only { 0 } else { partitions }));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
-            create(&context, topic, admitted, validate_only, timeout)
+            create(&context, topic, admitted, validate_only, deadline)
         });
-        let created: Vec<_> = created.collect();
-        let response = CreatePartitionsResponse::default().with_results(join_all(created).await);
+        let response = CreatePartitionsResponse::default().with_results(created.await);
         response.with_throttle_time_ms(mutations.throttle_time_ms())
     }
 }
@@ -48,12 +45,13 @@ async fn create(
     topic: CreatePartitionsTopic,
     admitted: Result<(), ApiError>,
     validate_only: bool,
-    timeout: Duration,
+    deadline: Deadline,
 ) -> CreatePartitionsTopicResult {
     let replicas = |one: CreatePartitionsAssignment| one.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
     let added = topic.assignments.map(|assignments| assignments.into_iter().map(replicas).collect());
     let created = async {
         admitted?;
+        let timeout = deadline.start_element()?;
         let name = &topic.name;
         let who = context.who();
         context.broker.admin.create_partitions(name, topic.count, added, validate_only, timeout, &who).await

@@ -7,55 +7,105 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use futures_util::future::join_all;
+use bytes::Bytes;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
-use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
-use ketcd_base::types::{BrokerId, words};
+use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, TopicName};
+use ketcd_base::types::{BrokerId, MaybeFuture, TopicId, words};
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd_broker::admin::topics::TopicSpec;
-use ketcd_broker::auth::permissions::Permissions;
 use ketcd_broker::errors::ApiError;
-use ketcd_metadata::{Metadata, NewTopic};
+use ketcd_broker::requests::elements::{Deadline, each};
+use ketcd_metadata::Metadata;
 use ketcd_protocol::error::ErrorCode;
 
 use super::dispatch::access::{Access, Operation};
-use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, handled};
+use super::dispatch::long_list::LongList;
 use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::MutationQuota;
-use super::dispatch::wire::{repeated, text, topic_name};
+use super::dispatch::reply::{CloseReason, Reply};
+use super::dispatch::wire::{repeated, text};
 
 /// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 6;
+/// From this version on, the response describes each new topic (KIP-525).
+const FIRST_VERSION_WITH_CONFIGS: i16 = 5;
 /// A request with more topics than this is logged in one line, not in one per topic.
 pub(super) const LOGGED_ONE_BY_ONE: usize = 10;
 
-impl AsyncApi for CreateTopicsRequest {
+impl RawApi for CreateTopicsRequest {
+    const KEY: i16 = ApiKey::CreateTopics as i16;
     const VERSIONS: Versions = 2..=7;
 
-    async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let repeated = repeated(self.topics.iter().map(|topic| topic.name.clone()));
-        let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
-        let timeout = timeout(self.timeout_ms);
-        let validate_only = self.validate_only;
-        let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
-        let created = self.topics.into_iter().map(|topic| {
-            let partitions = if validate_only { 0 } else { partitions(&context, &topic) };
-            let allowed = check(&access, &topic);
-            let counted = allowed.and_then(|()| mutations.count(partitions));
-            let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
-            let name = topic.name.clone();
-            let spec = admitted.and_then(|()| spec_of(topic, context.who(), are_many));
-            create(&context, &access, name, spec, validate_only, timeout)
-        });
-        let created: Vec<_> = created.collect();
-        let results = join_all(created).await;
-        let created = results.iter().filter(|topic| are_many && topic.error_code == 0);
-        log_many(&context, "created", created.map(|topic| &topic.name));
-        CreateTopicsResponse::default()
-            .with_topics(results)
-            .with_throttle_time_ms(mutations.throttle_time_ms())
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        let request = decode(&context, body)?;
+        let handle = |context, access| MaybeFuture::Pending(Box::pin(handle(request, context, access)));
+        Ok(handled(context, Self::KEY, handle, |context, handled, pause| {
+            let (results, mutation_pause) = handled?;
+            Ok(results.finish(context, pause.max(mutation_pause)))
+        }))
     }
+}
+
+/// What the response says about a new topic. Its assignment is left out, because it can take megabytes.
+struct Created {
+    id: TopicId,
+    partitions: usize,
+    replication_factor: usize,
+    configs: BTreeMap<String, String>,
+}
+
+type Outcome = (TopicName, Result<Created, ApiError>);
+
+/// Returns the results, and how long the client must pause because of its quota for mutations.
+async fn handle(
+    request: CreateTopicsRequest,
+    context: RequestContext,
+    access: Access,
+) -> Result<(LongList, Duration), CloseReason> {
+    let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
+    let outcomes = create_all(&context, &access, request, &mut mutations).await;
+
+    let mut results = LongList::new(CreateTopicsRequest::KEY);
+    for (name, outcome) in outcomes {
+        let result = match outcome {
+            Ok(created) => described(&context, &access, name, &created, results.is_full(&context)),
+            Err(error) => refused(name, &error),
+        };
+        let error_code = result.error_code;
+        results.push(&context, result, error_code).await?;
+    }
+    Ok((results, timeout(mutations.throttle_time_ms())))
+}
+
+async fn create_all(
+    context: &RequestContext,
+    access: &Access,
+    request: CreateTopicsRequest,
+    mutations: &mut MutationQuota<'_>,
+) -> Vec<Outcome> {
+    let repeated = repeated(request.topics.iter().map(|topic| topic.name.clone()));
+    let deadline = Deadline::after(timeout(request.timeout_ms));
+    let validate_only = request.validate_only;
+    let are_many = request.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
+
+    let outcomes = each(request.topics, |topic| {
+        let partitions = if validate_only { 0 } else { partitions(context, &topic) };
+        let allowed = check(access, &topic);
+        let counted = allowed.and_then(|()| mutations.count(partitions));
+        let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
+        let name = topic.name.clone();
+        let spec = admitted.and_then(|()| spec_of(topic, context.who(), are_many));
+        async move { (name, create(context, spec, validate_only, deadline).await) }
+    });
+    let outcomes = outcomes.await;
+
+    if are_many {
+        let created = outcomes.iter().filter(|(_, outcome)| outcome.is_ok());
+        log_many(context, "created", created.map(|(name, _)| name));
+    }
+    outcomes
 }
 
 /// Logs the one line of a request with many topics.
@@ -93,23 +143,17 @@ fn partitions(context: &RequestContext, topic: &CreatableTopic) -> usize {
 
 async fn create(
     context: &RequestContext,
-    access: &Access,
-    name: TopicName,
     spec: Result<TopicSpec, ApiError>,
     validate_only: bool,
-    timeout: Duration,
-) -> CreatableTopicResult {
-    let created = async { context.broker.admin.create_topic(spec?, validate_only, timeout).await };
-    match created.await {
-        Ok(created) => described(context, access, &created),
-        Err(error) => CreatableTopicResult::default()
-            .with_name(name)
-            .with_error_code(error.code.code())
-            .with_error_message(error.text())
-            .with_num_partitions(-1)
-            .with_replication_factor(-1)
-            .with_configs(Some(Vec::new())),
-    }
+    deadline: Deadline,
+) -> Result<Created, ApiError> {
+    let topic = context.broker.admin.create_topic(spec?, validate_only, deadline.start_element()?).await?;
+    Ok(Created {
+        id: topic.id,
+        partitions: topic.assignment.len(),
+        replication_factor: topic.assignment.first().map_or(0, Vec::len),
+        configs: topic.configs,
+    })
 }
 
 fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<TopicSpec, ApiError> {
@@ -142,18 +186,40 @@ fn spec_of(topic: CreatableTopic, who: String, is_one_of_many: bool) -> Result<T
     })
 }
 
-fn described(context: &RequestContext, access: &Access, created: &NewTopic) -> CreatableTopicResult {
+fn refused(name: TopicName, error: &ApiError) -> CreatableTopicResult {
+    CreatableTopicResult::default()
+        .with_name(name)
+        .with_error_code(error.code.code())
+        .with_error_message(error.text())
+        .with_num_partitions(-1)
+        .with_replication_factor(-1)
+        .with_configs(Some(Vec::new()))
+}
+
+/// The result for a topic that was created. It has no settings if the client may not see them, or if the
+/// response `is_full`.
+fn described(
+    context: &RequestContext,
+    access: &Access,
+    name: TopicName,
+    created: &Created,
+    is_full: bool,
+) -> CreatableTopicResult {
+    let may_describe = access.quietly(|permissions| permissions.topic(Operation::DescribeConfigs, &name));
     let result = CreatableTopicResult::default()
-        .with_name(topic_name(&created.name))
+        .with_name(name)
         .with_topic_id(created.id.uuid())
         .with_error_message(None);
-    let sees_configs =
-        |permissions: &Permissions| permissions.topic(Operation::DescribeConfigs, created.name.as_str());
-    if context.version >= 5 && !access.quietly(sees_configs) {
-        let code = ErrorCode::TopicAuthorizationFailed.code();
-        let result = result.with_topic_config_error_code(code).with_configs(None);
+    if context.version < FIRST_VERSION_WITH_CONFIGS {
+        return result;
+    }
+    if !may_describe || is_full {
+        let code =
+            if may_describe { ErrorCode::MessageTooLarge } else { ErrorCode::TopicAuthorizationFailed };
+        let result = result.with_topic_config_error_code(code.code()).with_configs(None);
         return result.with_num_partitions(-1).with_replication_factor(-1);
     }
+
     let image = context.broker.image();
     let dynamic = context.broker.cx.dynamic(&image);
     let rows = context.broker.cx.config.describe_topic(&created.configs, &dynamic, |_| true);
@@ -165,9 +231,8 @@ fn described(context: &RequestContext, access: &Access, created: &NewTopic) -> C
             .with_config_source(row.source.code())
             .with_is_sensitive(row.sensitive)
     });
-    let replicas = created.assignment.first().map_or(0, Vec::len);
     result
-        .with_num_partitions(i32::try_from(created.assignment.len()).unwrap_or(i32::MAX))
-        .with_replication_factor(i16::try_from(replicas).unwrap_or(i16::MAX))
+        .with_num_partitions(i32::try_from(created.partitions).unwrap_or(i32::MAX))
+        .with_replication_factor(i16::try_from(created.replication_factor).unwrap_or(i16::MAX))
         .with_configs(Some(configs.collect()))
 }

@@ -4,13 +4,14 @@
 //! v3 has a message for each error.
 
 use ketcd_base::types::MaybeFuture;
+use ketcd_broker::requests::elements::each;
 use ketcd_coordinator::group::command::DeleteGroup;
 use ketcd_protocol::messages::classic_group::{DeleteGroups, DeleteGroupsResponse, DeletedGroup};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{each, poll_in_order};
+use super::dispatch::wire_groups::poll_in_order;
 
 impl Api for DeleteGroups {
     const VERSIONS: Versions = 0..=3;

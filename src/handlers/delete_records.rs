@@ -3,9 +3,7 @@
 //! return with a new leader.
 
 use std::ops::Range;
-use std::time::Duration;
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
@@ -14,10 +12,12 @@ use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
 use ketcd_base::types::Offset;
 use ketcd_broker::Broker;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::{Deadline, each_partition};
 use ketcd_client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_replication::PartitionError;
 use ketcd_tier::TierError;
+use tokio::time::Instant;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
@@ -31,21 +31,25 @@ impl AsyncApi for DeleteRecordsRequest {
     const VERSIONS: Versions = 0..=2;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let timeout = timeout(self.timeout_ms);
-        let topics = self.topics.iter().map(|topic| async {
-            let deleted = topic.partitions.iter().map(|asked| async {
+        let deadline = Deadline::after(timeout(self.timeout_ms));
+        let ready_by = Instant::now() + ROLE_TIMEOUT;
+        let who = context.who();
+        let results = each_partition(
+            &self.topics,
+            |topic| &topic.partitions,
+            async |topic, asked| {
                 let result =
                     DeleteRecordsPartitionResult::default().with_partition_index(asked.partition_index);
-                match delete(&context.broker, &access, &topic.name, asked, timeout, &context.who()).await {
+                match delete(&context.broker, &access, &topic.name, asked, deadline, ready_by, &who).await {
                     Ok(low_watermark) => result.with_low_watermark(low_watermark.get()),
                     Err(error) => refusal(result, asked, &error),
                 }
-            });
-            DeleteRecordsTopicResult::default()
-                .with_partitions(join_all(deleted).await)
-                .with_name(topic.name.clone())
+            },
+        );
+        let topics = results.await.into_iter().zip(&self.topics).map(|(partitions, topic)| {
+            DeleteRecordsTopicResult::default().with_partitions(partitions).with_name(topic.name.clone())
         });
-        DeleteRecordsResponse::default().with_topics(join_all(topics).await)
+        DeleteRecordsResponse::default().with_topics(topics.collect())
     }
 }
 
@@ -66,10 +70,12 @@ async fn delete(
     access: &Access,
     topic: &str,
     asked: &DeleteRecordsPartition,
-    timeout: Duration,
+    deadline: Deadline,
+    ready_by: Instant,
     who: &str,
 ) -> Result<Offset, ApiError> {
     access.topic(Operation::Delete, topic)?;
+    let timeout = deadline.start_element()?;
     if asked.offset == UNREADABLE_OFFSET
         && let Some(offsets) = asked.unknown_tagged_fields.get(&UNREADABLE_TAG)
     {
@@ -93,7 +99,7 @@ async fn delete(
         let message = "records of a topic can be deleted only if its cleanup.policy has \"delete\"";
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }
-    partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await?;
+    partition.ready_before(ready_by).await?;
     let high_watermark = log.high_watermark();
     let before =
         if asked.offset == TO_HIGH_WATERMARK { Some(high_watermark) } else { Offset::new(asked.offset) };
@@ -102,16 +108,17 @@ async fn delete(
     })?;
     // ORDER: first the bucket. Otherwise the records would only seem evicted.
     if let Some(tier) = partition.tier_leader()? {
-        let deleted = tokio::time::timeout(timeout, tier.delete_before(before, who)).await;
+        let deleted = tokio::time::timeout(deadline.remaining(), tier.delete_before(before, who)).await;
         deleted.map_err(|_| ErrorCode::RequestTimedOut)?.map_err(PartitionError::from)?;
     }
     log.delete_records_before(before, who).await?;
 
     let image = broker.image();
     let unclean = image.topic(topic).is_some_and(|topic| broker.cx.election_rules(&image, topic).unclean);
-    let low_watermark = partition.deleted_everywhere(before, unclean, timeout).await.ok_or_else(|| {
-        ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
-    })?;
+    let low_watermark =
+        partition.deleted_everywhere(before, unclean, deadline.remaining()).await.ok_or_else(|| {
+            ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
+        })?;
     partition.check_leader(None)?;
     Ok(low_watermark.min(partition.start_or_zero()))
 }

@@ -6,12 +6,13 @@
 
 use std::sync::Arc;
 
+use bytes::Bytes;
 use kafka_protocol::messages::describe_configs_request::DescribeConfigsResource;
 use kafka_protocol::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult, DescribeConfigsSynonym,
 };
-use kafka_protocol::messages::{DescribeConfigsRequest, DescribeConfigsResponse};
-use ketcd_base::types::{BrokerId, TopicPartition};
+use kafka_protocol::messages::{ApiKey, DescribeConfigsRequest};
+use ketcd_base::types::{BrokerId, MaybeFuture, TopicPartition};
 use ketcd_broker::admin::configs::entries;
 use ketcd_broker::admin::topics::not_found;
 use ketcd_broker::controller::rebalance_preview;
@@ -27,41 +28,73 @@ use ketcd_protocol::error::ErrorCode;
 use ketcd_resources::owners::stored;
 
 use super::dispatch::access::{Access, Operation};
-use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, handled};
+use super::dispatch::long_list::LongList;
+use super::dispatch::reply::{CloseReason, Reply};
 use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
 use super::dispatch::wire::{config_entity, keep_first, text};
 
-impl AsyncApi for DescribeConfigsRequest {
+impl RawApi for DescribeConfigsRequest {
+    const KEY: i16 = ApiKey::DescribeConfigs as i16;
     const VERSIONS: Versions = 1..=4;
 
-    async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
-        keep_first(&mut self.resources, |one| (one.resource_type, one.resource_name.clone()));
-        let reports = own_reports(&context, &access, &self.resources).await;
-        let synonyms = self.include_synonyms;
-        let documentation = self.include_documentation;
-        let mut results = Vec::with_capacity(self.resources.len());
-        for resource in &self.resources {
-            let described = async {
-                if let Some(report) = report_for_broker(&context, &access, resource) {
-                    return Ok(vec![report]);
-                }
-                let rows = rows(&context, &access, resource, &reports)?;
-                let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
-                let mut entries: Vec<_> = wanted.map(|row| entry(row, synonyms, documentation)).collect();
-                let reported = without_keys(&context, &access, resource).await?;
-                entries.extend(reported.into_iter().map(|(name, value)| read_only(name, value)));
-                Ok::<_, ApiError>(entries)
-            };
-            let result = DescribeConfigsResult::default()
-                .with_resource_type(resource.resource_type)
-                .with_resource_name(resource.resource_name.clone());
-            results.push(match described.await {
-                Ok(entries) => result.with_configs(entries),
-                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
-            });
-        }
-        DescribeConfigsResponse::default().with_results(results)
+    fn call(context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+        let request = decode(&context, body)?;
+        let handle = |context, access| MaybeFuture::Pending(Box::pin(handle(request, context, access)));
+        Ok(handled(context, Self::KEY, handle, |context, results, pause| Ok(results?.finish(context, pause))))
     }
+}
+
+async fn handle(
+    mut request: DescribeConfigsRequest,
+    context: RequestContext,
+    access: Access,
+) -> Result<LongList, CloseReason> {
+    keep_first(&mut request.resources, |one| (one.resource_type, one.resource_name.clone()));
+    let reports = own_reports(&context, &access, &request.resources).await;
+
+    let mut results = LongList::new(DescribeConfigsRequest::KEY);
+    for resource in &request.resources {
+        let described = if results.is_full(&context) {
+            let message =
+                "the response is too large for the broker's memory: describe fewer resources at once";
+            Err(ApiError::new(ErrorCode::MessageTooLarge, message))
+        } else {
+            describe(&context, &access, &request, resource, &reports).await
+        };
+
+        let result = DescribeConfigsResult::default()
+            .with_resource_type(resource.resource_type)
+            .with_resource_name(resource.resource_name.clone());
+        let result = match described {
+            Ok(entries) => result.with_configs(entries),
+            Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
+        };
+        let error_code = result.error_code;
+        results.push(&context, result, error_code).await?;
+    }
+    Ok(results)
+}
+
+/// Returns the entries of one resource of `request`.
+async fn describe(
+    context: &RequestContext,
+    access: &Access,
+    request: &DescribeConfigsRequest,
+    resource: &DescribeConfigsResource,
+    reports: &[ConfigRow],
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
+    if let Some(report) = report_for_broker(context, access, resource) {
+        return Ok(vec![report]);
+    }
+
+    let rows = rows(context, access, resource, reports)?;
+    let wanted = rows.into_iter().filter(|row| is_asked(resource, row.name));
+    let mut entries: Vec<_> =
+        wanted.map(|row| entry(row, request.include_synonyms, request.include_documentation)).collect();
+    let reported = without_keys(context, access, resource).await?;
+    entries.extend(reported.into_iter().map(|(name, value)| read_only(name, value)));
+    Ok(entries)
 }
 
 /// The response to another broker's question, if `resource` is one: the name of its entry ends with an

@@ -7,6 +7,7 @@
 //! - ConsumerGroupDescribe v1+: the protocol of each member (KIP-1099).
 
 use ketcd_base::types::MaybeFuture;
+use ketcd_broker::requests::elements::each;
 use ketcd_coordinator::group::command::{DescribeClassic, DescribeConsumer, DescribeShare, Name};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::classic_group::{DescribeGroups, DescribeGroupsResponse, DescribedGroup};
@@ -20,7 +21,7 @@ use ketcd_protocol::messages::share_group::{
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{check_share_groups, each, operations, poll_in_order};
+use super::dispatch::wire_groups::{check_share_groups, operations, poll_in_order};
 
 impl Api for DescribeGroups {
     const VERSIONS: Versions = 0..=6;

@@ -1,7 +1,6 @@
 //! DescribeProducers (key 61), v0. Returns the producers whose state a partition has (KIP-664). Followers
 //! answer too.
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::describe_producers_response::{
     PartitionResponse, ProducerState, TopicResponse,
 };
@@ -11,21 +10,30 @@ use kafka_protocol::messages::{
 use ketcd_base::types::{LeaderEpoch, Offset};
 use ketcd_broker::Broker;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::each_partition;
 use ketcd_log::{ProducerEntry, ReadError};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
+use super::dispatch::wire::keep_first_partitions;
 
 impl AsyncApi for DescribeProducersRequest {
     const VERSIONS: Versions = 0..=0;
 
-    async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let topics = self.topics.iter().map(|topic| async {
-            let indexes = topic.partition_indexes.iter();
-            let asked = indexes.map(|index| respond(&context.broker, &access, &topic.name, *index));
-            TopicResponse::default().with_partitions(join_all(asked).await).with_name(topic.name.clone())
+    async fn handle(mut self, context: RequestContext, access: Access) -> Self::Response {
+        keep_first_partitions(
+            self.topics.iter_mut().map(|topic| (&topic.name, &mut topic.partition_indexes)),
+        );
+
+        let results = each_partition(
+            &self.topics,
+            |topic| &topic.partition_indexes,
+            |topic, index| respond(&context.broker, &access, &topic.name, *index),
+        );
+        let topics = results.await.into_iter().zip(&self.topics).map(|(partitions, topic)| {
+            TopicResponse::default().with_partitions(partitions).with_name(topic.name.clone())
         });
-        DescribeProducersResponse::default().with_topics(join_all(topics).await)
+        DescribeProducersResponse::default().with_topics(topics.collect())
     }
 }
 

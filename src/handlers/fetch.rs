@@ -48,8 +48,8 @@ const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 13;
 const FIRST_VERSION_WITH_ENDPOINTS: i16 = 16;
 /// Maximum wait of a fetch, whatever it requests, because a waiting fetch holds the memory of its request.
 const WAIT_MAX: Duration = Duration::from_secs(300);
-/// Maximum wait of a fetch whose request is larger than [`SMALL_REQUEST_BYTES`], because followers may need
-/// its memory. Clients send the next fetch immediately.
+/// Maximum wait of a fetch whose request is larger than [`SMALL_REQUEST_BYTES`], or whose memory is scarce,
+/// because other requests may need that memory. Clients send the next fetch immediately.
 const WAIT_MAX_LARGE: Duration = Duration::from_secs(1);
 const SMALL_REQUEST_BYTES: usize = 8 << 10;
 const READ_COMMITTED: i8 = 1;
@@ -172,8 +172,10 @@ fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPar
 }
 
 /// How long a fetch request of this size waits at most.
-pub(super) fn max_wait(max_wait_ms: i32, size_bytes: usize) -> Duration {
-    timeout(max_wait_ms).min(if size_bytes > SMALL_REQUEST_BYTES { WAIT_MAX_LARGE } else { WAIT_MAX })
+pub(super) fn max_wait(context: &RequestContext, max_wait_ms: i32, size_bytes: usize) -> Duration {
+    let has_scarce_memory = context.memory.as_ref().is_some_and(|memory| memory.is_scarce());
+    let limit = if size_bytes > SMALL_REQUEST_BYTES || has_scarce_memory { WAIT_MAX_LARGE } else { WAIT_MAX };
+    timeout(max_wait_ms).min(limit)
 }
 
 fn fetch_params(context: &RequestContext, request: &FetchRequest, size_bytes: usize) -> FetchParams<'static> {
@@ -186,7 +188,7 @@ fn fetch_params(context: &RequestContext, request: &FetchRequest, size_bytes: us
     }
 
     FetchParams {
-        max_wait: max_wait(request.max_wait_ms, size_bytes),
+        max_wait: max_wait(context, request.max_wait_ms, size_bytes),
         min_bytes: usize::try_from(request.min_bytes).unwrap_or(0),
         max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(limit),
         read_committed: request.isolation_level == READ_COMMITTED,
@@ -257,7 +259,12 @@ impl<'a> ResponseBuilder<'a> {
             node_endpoints: node_endpoints(self.context, &self.leaders),
             ..FetchBody::default()
         };
-        Response { files: self.files, remote_bytes: self.remote_bytes, ..encode(self.context, &body) }
+        Response {
+            files: self.files,
+            remote_bytes: self.remote_bytes,
+            exempt_bytes: self.bytes,
+            ..encode(self.context, &body)
+        }
     }
 
     /// Lists each topic once, in the order of their first partitions.

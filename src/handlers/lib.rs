@@ -22,6 +22,13 @@
 //! request, the handler does that part, and each refused item gets an error of its own in the response. A
 //! test sends every API of the registry without permissions.
 //!
+//! # Large requests
+//!
+//! A request can name a million topics or partitions (rule X3). It reaches its handler only when it has
+//! reserved some hundred bytes for each of them. A handler that waits for each element uses
+//! [`ketcd_broker::requests::elements`], which bounds their concurrency and gives them one deadline. If the
+//! result for one element can be large, the handler answers a repeated element only once.
+//!
 //! # How to add an API
 //!
 //! 1. Describe the request in `src/protocol/apis.rs`, so that [`ketcd_protocol::guard`] can validate it.
@@ -47,7 +54,8 @@
 //!      `tests/integration/broker/registry/mod.rs`.
 //!
 //!    The tests that go through the registry then send the request in every version, without permissions
-//!    (`tests/integration/broker/security.rs`), and malformed (`tests/integration/hostile/`).
+//!    (`tests/integration/broker/security.rs`), malformed, and as large as the broker admits it
+//!    (`tests/integration/hostile/`).
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

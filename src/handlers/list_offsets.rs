@@ -9,10 +9,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::{BoxFuture, join_all};
+use futures_util::future::BoxFuture;
 use ketcd_base::types::{LeaderEpoch, Millis, Offset};
 use ketcd_broker::Broker;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::each_partition;
 use ketcd_log::FoundOffset;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::list_offsets::{
@@ -20,7 +21,7 @@ use ketcd_protocol::messages::list_offsets::{
 };
 use ketcd_replication::{Partition, PartitionError};
 use ketcd_tier::Manifest;
-use tokio::time::timeout;
+use tokio::time::{Instant, timeout, timeout_at};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
@@ -41,19 +42,22 @@ impl AsyncApi for ListOffsetsRequest {
     const VERSIONS: Versions = 1..=11;
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
-        let topics = self.topics.iter().map(|topic| async {
-            let allowed = access.topic(Operation::Describe, &topic.name);
-            let asked = topic.partitions.iter().map(|partition| async {
+        let began = Instant::now();
+        let results = each_partition(
+            &self.topics,
+            |topic| &topic.partitions,
+            async |topic, partition| {
                 let found = async {
-                    allowed?;
-                    look_up(&context.broker, context.version, &topic.name, partition, &self).await
+                    access.topic(Operation::Describe, &topic.name)?;
+                    look_up(&context.broker, context.version, &topic.name, partition, &self, began).await
                 };
                 let failed = |error: ApiError| ListedOffset::with_error(error.code);
                 ListedOffset { index: partition.index, ..found.await.unwrap_or_else(failed) }
-            });
-            ListedOffsets { name: topic.name.clone(), partitions: join_all(asked).await }
-        });
-        ListOffsetsResponse { topics: join_all(topics).await, ..ListOffsetsResponse::default() }
+            },
+        );
+        let topics = results.await.into_iter().zip(&self.topics);
+        let topics = topics.map(|(partitions, topic)| ListedOffsets { name: topic.name.clone(), partitions });
+        ListOffsetsResponse { topics: topics.collect(), ..ListOffsetsResponse::default() }
     }
 }
 
@@ -63,16 +67,18 @@ fn listed(timestamp: Millis, offset: Offset, epoch: Option<LeaderEpoch>) -> List
     ListedOffset { timestamp, offset: offset.get(), leader_epoch, ..ListedOffset::default() }
 }
 
+/// Each time limit counts from when the request `began`, so that the waits of its partitions do not add up.
 async fn look_up(
     broker: &Broker,
     version: i16,
     topic: &str,
     asked: &ListOffsetsPartition,
     request: &ListOffsetsRequest,
+    began: Instant,
 ) -> Result<ListedOffset, ApiError> {
     let partition = broker.cx.replica(topic, asked.index)?;
     let epoch = partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
-    let begun = partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await;
+    let begun = partition.ready_before(began + ROLE_TIMEOUT).await;
     begun.map_err(|error| {
         // librdkafka retries a ListOffsets request only after this error code.
         let is_early = matches!(error, PartitionError::RoleNotReady { .. });
@@ -90,16 +96,22 @@ async fn look_up(
     let found = match asked.timestamp {
         LATEST if is_early => None,
         LATEST => Some(listed(-1, end, Some(epoch))),
-        EARLIEST => Some(at(&partition, start_of(&partition).await?)),
+        EARLIEST => Some(at(&partition, start_of(&partition, began).await?)),
         EARLIEST_LOCAL if version >= 8 => Some(at(&partition, log.log_start_offset())),
-        LATEST_TIERED if version >= 9 => return after_last_copied(&partition, 0).await,
-        EARLIEST_PENDING_UPLOAD if version >= 11 => return after_last_copied(&partition, 1).await,
+        LATEST_TIERED if version >= 9 => return after_last_copied(&partition, 0, began).await,
+        EARLIEST_PENDING_UPLOAD if version >= 11 => return after_last_copied(&partition, 1, began).await,
         MAX_TIMESTAMP if version >= 7 => {
-            by_time(broker, request, &partition, Box::pin(partition.max_timestamp_offset(end))).await?
+            by_time(broker, request, began, &partition, Box::pin(partition.max_timestamp_offset(end))).await?
         }
         timestamp if timestamp >= 0 => {
-            by_time(broker, request, &partition, Box::pin(partition.offset_for_timestamp(timestamp, end)))
-                .await?
+            by_time(
+                broker,
+                request,
+                began,
+                &partition,
+                Box::pin(partition.offset_for_timestamp(timestamp, end)),
+            )
+            .await?
         }
         unknown => {
             let message = format!("timestamp {unknown} has no meaning in v{version}");
@@ -118,25 +130,30 @@ fn at(partition: &Partition, offset: Offset) -> ListedOffset {
     listed(-1, offset, partition.epoch_of(offset))
 }
 
-async fn start_of(partition: &Partition) -> Result<Offset, ApiError> {
+async fn start_of(partition: &Partition, began: Instant) -> Result<Offset, ApiError> {
     if partition.start().is_none() {
-        manifest_of(partition).await?;
+        manifest_of(partition, began).await?;
     }
     Ok(partition.start().ok_or(ErrorCode::LeaderNotAvailable)?)
 }
 
 /// The last offset in the bucket, plus `records`.
-async fn after_last_copied(partition: &Partition, records: u32) -> Result<ListedOffset, ApiError> {
-    let last = manifest_of(partition).await?.and_then(|manifest| manifest.last_offset());
+async fn after_last_copied(
+    partition: &Partition,
+    records: u32,
+    began: Instant,
+) -> Result<ListedOffset, ApiError> {
+    let last = manifest_of(partition, began).await?.and_then(|manifest| manifest.last_offset());
     Ok(last.map(|last| at(partition, last.advance(records))).unwrap_or_default())
 }
 
 /// `None` if the topic is not tiered. A new leader waits only briefly, because later requests of the
 /// connection wait too (rule R5).
-async fn manifest_of(partition: &Partition) -> Result<Option<Arc<Manifest>>, ApiError> {
+async fn manifest_of(partition: &Partition, began: Instant) -> Result<Option<Arc<Manifest>>, ApiError> {
     let Some(tier) = partition.tier_leader()? else { return Ok(None) };
-    let loaded =
-        timeout(ROLE_TIMEOUT, Box::pin(tier.loaded())).await.map_err(|_| ErrorCode::LeaderNotAvailable)?;
+    let loaded = timeout_at(began + ROLE_TIMEOUT, Box::pin(tier.loaded()))
+        .await
+        .map_err(|_| ErrorCode::LeaderNotAvailable)?;
     Ok(Some(loaded.map_err(PartitionError::from)?))
 }
 
@@ -144,6 +161,7 @@ async fn manifest_of(partition: &Partition) -> Result<Option<Arc<Manifest>>, Api
 async fn by_time(
     broker: &Broker,
     request: &ListOffsetsRequest,
+    began: Instant,
     partition: &Partition,
     search: BoxFuture<'_, Result<Option<FoundOffset>, PartitionError>>,
 ) -> Result<Option<ListedOffset>, ApiError> {
@@ -152,6 +170,8 @@ async fn by_time(
         Ok(ms @ 1..) => Duration::from_millis(ms),
         _ => broker.cx.config.remote_limits(&broker.cx.dynamic(&broker.image())).list_offsets_timeout,
     };
-    let found = timeout(limit, search).await.map_err(|_| ErrorCode::RequestTimedOut)??;
+    let found = timeout(limit.saturating_sub(began.elapsed()), search)
+        .await
+        .map_err(|_| ErrorCode::RequestTimedOut)??;
     Ok(found.map(|found| listed(found.timestamp, found.offset, found.leader_epoch)))
 }

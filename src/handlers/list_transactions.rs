@@ -6,13 +6,13 @@
 
 use std::collections::BTreeSet;
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::list_transactions_response::TransactionState;
 use kafka_protocol::messages::{
     ListTransactionsRequest, ListTransactionsResponse, ProducerId as WireProducerId,
     TransactionalId as WireTransactionalId,
 };
 use ketcd_base::types::{MaybeFuture, Millis};
+use ketcd_broker::requests::elements::each;
 use ketcd_coordinator::group::regex::TopicPattern;
 use ketcd_coordinator::transaction::command::{Describe, DescribedTransaction, List};
 use ketcd_coordinator::transaction::state::State;
@@ -71,7 +71,7 @@ impl Api for DescribeTransactions {
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         keep_first(&mut self.ids, Clone::clone);
         poll_in_order(async move {
-            let described = self.ids.into_iter().map(|id| async {
+            let described = each(self.ids, |id| async {
                 let described = async {
                     access.transactional_id(Operation::Describe, &id)?;
                     let known =
@@ -83,7 +83,7 @@ impl Api for DescribeTransactions {
                 let described = described.await;
                 described.unwrap_or_else(|error| DescribedTransaction { error, id, ..Default::default() })
             });
-            DescribeTransactionsResponse { transactions: join_all(described).await, throttle_time_ms: 0 }
+            DescribeTransactionsResponse { transactions: described.await, throttle_time_ms: 0 }
         })
     }
 }

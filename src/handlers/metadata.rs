@@ -15,8 +15,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use bytes::{Buf as _, BufMut as _, Bytes, BytesMut};
-use futures_util::stream::{self, StreamExt as _};
+use bytes::{Buf as _, BufMut as _, Bytes};
 use kafka_protocol::messages::metadata_request::MetadataRequestTopic;
 use kafka_protocol::messages::metadata_response::{
     MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
@@ -27,11 +26,12 @@ use ketcd_base::telemetry::metrics;
 use ketcd_base::types::{BrokerId, MaybeFuture, TopicId, TopicName};
 use ketcd_broker::admin::topics::TopicSpec;
 use ketcd_broker::metadata::response_cache::{CachedMetadata, ResponseKey};
+use ketcd_broker::requests::elements::{Deadline, each};
 use ketcd_metadata::image::{BrokerImage, ClusterImage, TopicImage};
 use ketcd_metadata::restore::held;
 use ketcd_migration::kraft_records;
+use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
-use ketcd_protocol::codec::message::ResponseFields as _;
 use ketcd_protocol::codec::writer::Writer;
 use ketcd_protocol::error::ErrorCode;
 
@@ -47,9 +47,6 @@ use super::dispatch::wire::{
 /// How long a response waits for topics that the request creates.
 const AUTO_CREATE_TIMEOUT: Duration = Duration::from_secs(10);
 
-/// Topics that one request creates concurrently: each takes some kilobytes meanwhile.
-const CONCURRENT_CREATES: usize = 64;
-
 impl RawApi for MetadataRequest {
     const KEY: i16 = ApiKey::Metadata as i16;
     const VERSIONS: Versions = 0..=13;
@@ -60,7 +57,13 @@ impl RawApi for MetadataRequest {
     }
 }
 
-type Encoded = Result<CachedMetadata, CloseReason>;
+struct Body {
+    encoded: CachedMetadata,
+    /// Whether the responses to other clients use the same bytes.
+    is_shared: bool,
+}
+
+type Encoded = Result<Body, CloseReason>;
 
 fn handle(mut request: MetadataRequest, context: RequestContext, access: Access) -> MaybeFuture<Encoded> {
     if let Some(topics) = &mut request.topics {
@@ -76,12 +79,12 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
     }
     MaybeFuture::Pending(Box::pin(async move {
         context.broker.elections.until_leaders_are_known(asked.as_deref(), leaders).await;
-        let created = stream::iter(missing).map(|name| async {
-            let error = create(&context, &name).await.err()?;
+        let deadline = Deadline::after(AUTO_CREATE_TIMEOUT);
+        let errors = each(missing, |name| async {
+            let error = create(&context, &name, deadline).await.err()?;
             Some((name, error))
         });
-        let failed: BTreeMap<_, _> =
-            created.buffer_unordered(CONCURRENT_CREATES).filter_map(std::future::ready).collect().await;
+        let failed: BTreeMap<_, _> = errors.await.into_iter().flatten().collect();
         let image = context.broker.cx.image_for_clients();
         Query { context: &context, access: &access, request: &request, image: &image }.encode(&failed)
     }))
@@ -90,7 +93,8 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
 /// The frame around a body, which other responses may share. From v3 on a body begins with the throttle time,
 /// which is this client's own.
 fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<Response, CloseReason> {
-    let CachedMetadata { mut body, errors } = encoded?;
+    let Body { encoded: CachedMetadata { mut body, errors }, is_shared } = encoded?;
+    let exempt_bytes = if is_shared { body.len() } else { 0 };
     errors.iter().for_each(|code| metrics::request_error(MetadataRequest::KEY, *code));
     let mut writer = Writer::new(FRAME_BYTES, context.version, false);
     writer.begin_response(MetadataRequest::KEY, context.correlation_id);
@@ -100,11 +104,12 @@ fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<
     }
     writer.pieces(&[body]);
     let then_close = context.close_if_outdated(!errors.is_empty());
-    Ok(Response { chunks: writer.finish_frame(), then_close, pause, ..Response::default() })
+    Ok(Response { chunks: writer.finish_frame(), exempt_bytes, then_close, pause, ..Response::default() })
 }
 
 /// Creates a topic on request. An internal topic is created with the settings that its coordinator needs.
-async fn create(context: &RequestContext, name: &str) -> Result<(), ErrorCode> {
+async fn create(context: &RequestContext, name: &str, deadline: Deadline) -> Result<(), ErrorCode> {
+    let timeout = deadline.start_element().map_err(|_| ErrorCode::LeaderNotAvailable)?;
     let coordinators = context.broker.coordinators.all();
     if let Some(coordinator) = coordinators.iter().find(|one| one.options().topic.name == name) {
         let made = context.broker.coordinators.make_internal_topic(coordinator).await;
@@ -112,7 +117,7 @@ async fn create(context: &RequestContext, name: &str) -> Result<(), ErrorCode> {
     }
     let spec =
         TopicSpec { name: name.to_owned(), who: context.who(), is_automatic: true, ..TopicSpec::default() };
-    match context.broker.admin.create_topic(spec, false, AUTO_CREATE_TIMEOUT).await {
+    match context.broker.admin.create_topic(spec, false, timeout).await {
         Ok(_) => Ok(()),
         // Another client created it meanwhile: a retry finds it.
         Err(error) if error.code == ErrorCode::TopicAlreadyExists => Err(ErrorCode::LeaderNotAvailable),
@@ -185,18 +190,11 @@ impl Query<'_> {
     fn encode(&self, failed: &BTreeMap<String, ErrorCode>) -> Encoded {
         let Self { context, access, request, image } = *self;
         let died = context.broker.elections.brokers_that_died();
-        let encode = || {
-            let response = self.respond(&died, failed);
-            let mut body = BytesMut::new();
-            let mut errors = Vec::new();
-            response.each_error_code(&mut |code| errors.extend((code != 0).then_some(code)));
-            let encoded = response.encode(&mut body, context.version);
-            encoded.map_err(|cause| unencodable(MetadataRequest::KEY, context, cause))?;
-            Ok(CachedMetadata { body: body.freeze(), errors: errors.into() })
-        };
+        let encode = || self.encode_body(&died, failed);
         if !self.is_about_all() || !access.is_unrestricted() {
-            return encode();
+            return Ok(Body { encoded: encode()?, is_shared: false });
         }
+
         let key = ResponseKey {
             version: context.version,
             listener: Arc::clone(&context.connection.listener),
@@ -206,10 +204,56 @@ impl Query<'_> {
             ),
             died: died.iter().map(|broker| broker.id).collect(),
         };
-        context.broker.metadata_responses.get(image, key, encode)
+        Ok(Body { encoded: context.broker.metadata_responses.get(image, key, encode)?, is_shared: true })
     }
 
-    fn respond(&self, died: &[Arc<BrokerImage>], failed: &BTreeMap<String, ErrorCode>) -> MetadataResponse {
+    /// Encodes the topics one by one, because the codec's structs for all of them together would take five
+    /// times the memory of their encoding.
+    fn encode_body(
+        &self,
+        died: &[Arc<BrokerImage>],
+        failed: &BTreeMap<String, ErrorCode>,
+    ) -> Result<CachedMetadata, CloseReason> {
+        let version = self.context.version;
+        let unencodable = |cause| unencodable(MetadataRequest::KEY, self.context, cause);
+        let mut writer = Writer::new(FRAME_BYTES, version, apis::is_flexible(MetadataRequest::KEY, version));
+        self.without_topics(died).encode(&mut writer.buffer, version).map_err(unencodable)?;
+        let after_topics = cut_off_topics(&mut writer);
+
+        let (count, topics) = self.topics(failed);
+        let mut errors = Vec::new();
+        writer.length(Some(count));
+        for mut topic in topics {
+            let name = topic.name.as_ref().map_or("", |name| name.as_str());
+            if self.request.include_topic_authorized_operations {
+                topic.topic_authorized_operations =
+                    self.access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name);
+            }
+            let codes = topic.partitions.iter().map(|partition| partition.error_code);
+            errors.extend(codes.chain([topic.error_code]).filter(|code| *code != 0));
+            topic.encode(&mut writer.buffer, version).map_err(unencodable)?;
+        }
+
+        writer.buffer.put_slice(&after_topics);
+        Ok(CachedMetadata { body: writer.buffer.freeze(), errors: errors.into() })
+    }
+
+    /// Returns the number of topics in the response, and their descriptions.
+    fn topics<'a>(
+        &'a self,
+        failed: &'a BTreeMap<String, ErrorCode>,
+    ) -> (usize, Box<dyn Iterator<Item = MetadataResponseTopic> + 'a>) {
+        if !self.is_about_all() {
+            let asked = self.request.topics.as_deref().unwrap_or_default();
+            return (asked.len(), Box::new(asked.iter().map(|asked| self.topic(asked, failed))));
+        }
+
+        let topics = self.image.topics.values().filter(|topic| !topic.deleting);
+        let seen: Vec<_> = topics.filter(|topic| self.access.sees_topic(topic.name.as_str())).collect();
+        (seen.len(), Box::new(seen.into_iter().map(|topic| describe(self.image, topic))))
+    }
+
+    fn without_topics(&self, died: &[Arc<BrokerImage>]) -> MetadataResponse {
         let Self { context, access, request, image } = *self;
         let died = died.iter().filter(|broker| !image.brokers.contains_key(&broker.id));
         let brokers = image.brokers.values().chain(died).filter_map(|broker| {
@@ -218,30 +262,16 @@ impl Query<'_> {
             let listed = listed.with_host(text(&endpoint.host)).with_port(i32::from(endpoint.port));
             Some(listed.with_rack(broker.rack.as_ref().map(text)))
         });
-        let mut topics: Vec<MetadataResponseTopic> = if self.is_about_all() {
-            let topics = image.topics.values().filter(|topic| !topic.deleting);
-            let seen = topics.filter(|topic| access.sees_topic(topic.name.as_str()));
-            seen.map(|topic| describe(image, topic)).collect()
+        let cluster_operations = if request.include_cluster_authorized_operations {
+            access.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER)
         } else {
-            request.topics.iter().flatten().map(|asked| self.topic(asked, failed)).collect()
+            OPERATIONS_OMITTED
         };
-        let operations = |is_asked: bool, all: i32, kind: ResourceType, name: &str| {
-            if is_asked { access.operations(all, kind, name) } else { OPERATIONS_OMITTED }
-        };
-        for topic in &mut topics {
-            let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            let is_asked = request.include_topic_authorized_operations;
-            topic.topic_authorized_operations =
-                operations(is_asked, TOPIC_OPERATIONS, ResourceType::Topic, name);
-        }
-        let is_asked = request.include_cluster_authorized_operations;
-        let cluster_operations = operations(is_asked, CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER);
         let controller = image.controller.map(|(id, _)| id).filter(|id| image.brokers.contains_key(id));
         MetadataResponse::default()
             .with_brokers(brokers.collect())
             .with_cluster_id(Some(text(&image.cluster_id)))
             .with_controller_id(kafka_protocol::messages::BrokerId(controller.map_or(NONE, BrokerId::get)))
-            .with_topics(topics)
             .with_cluster_authorized_operations(cluster_operations)
     }
 
@@ -283,6 +313,19 @@ impl Query<'_> {
             (None, None) => refused(ErrorCode::InvalidRequest),
         }
     }
+}
+
+/// Removes the empty list of topics from an encoded response, and returns the bytes that followed it.
+fn cut_off_topics(writer: &mut Writer) -> Vec<u8> {
+    let cluster_operations = if (8..=10).contains(&writer.version) { size_of::<i32>() } else { 0 };
+    let error_code = if writer.version >= 13 { size_of::<i16>() } else { 0 };
+    let tagged_fields = usize::from(writer.flexible);
+    let empty_list = if writer.flexible { 1 } else { size_of::<i32>() };
+
+    let list_end = writer.buffer.len() - cluster_operations - error_code - tagged_fields;
+    let after_topics = writer.buffer.iter().skip(list_end).copied().collect();
+    writer.buffer.truncate(list_end - empty_list);
+    after_topics
 }
 
 fn describe(image: &ClusterImage, topic: &TopicImage) -> MetadataResponseTopic {

@@ -10,6 +10,7 @@
 use std::sync::atomic::Ordering;
 
 use ketcd_base::types::{MaybeFuture, TopicId};
+use ketcd_broker::requests::elements::each;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::offsets::{
     FetchedGroup, OffsetFetch as Fetch, OffsetFetchRequest, OffsetFetchResponse, OffsetFetchTopic as Topic,
@@ -17,8 +18,8 @@ use ketcd_protocol::messages::offsets::{
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
-use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, each, identify, poll_in_order};
+use super::dispatch::wire::{keep_first, keep_first_partitions};
+use super::dispatch::wire_groups::{FIRST_VERSION_WITH_TOPIC_IDS, identify, poll_in_order};
 
 /// First version with a field for an error of the group.
 const GROUP_ERRORS: i16 = 2;
@@ -77,6 +78,11 @@ async fn ask(context: &RequestContext, access: &Access, mut fetch: Fetch) -> Fet
     if allowed.is_ok()
         && let Some(topics) = &mut fetch.topics
     {
+        // Each committed offset can have 4 KB of metadata.
+        keep_first_partitions(
+            topics.iter_mut().map(|topic| ((&topic.name, topic.id), &mut topic.partitions)),
+        );
+
         let is_denied =
             |topic: &mut Topic| access.topic_or_id(Operation::Describe, &topic.name, topic.id).is_err();
         let denied = topics.extract_if(.., is_denied);

@@ -6,7 +6,7 @@
 //! - The response confirms that a reassignment has started; the controller completes it.
 //! - Partitions that do not exist or are not being reassigned are not listed, without an error, as in Kafka.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
 use kafka_protocol::messages::alter_partition_reassignments_response::{
     ReassignablePartitionResponse, ReassignableTopicResponse,
@@ -82,13 +82,16 @@ impl Api for ListPartitionReassignmentsRequest {
         let image = context.broker.image();
         let topics: Vec<OngoingTopicReassignment> = match self.topics {
             None => image.topics.values().filter_map(|topic| moving(topic, |_| true)).collect(),
-            Some(asked) => asked
-                .iter()
-                .filter_map(|asked| {
-                    let wanted: BTreeSet<i32> = asked.partition_indexes.iter().copied().collect();
-                    moving(image.topic(&asked.name)?, |index| wanted.contains(&index))
-                })
-                .collect(),
+            Some(asked) => {
+                let mut wanted: BTreeMap<&str, BTreeSet<i32>> = BTreeMap::new();
+                for topic in &asked {
+                    wanted.entry(&topic.name).or_default().extend(&topic.partition_indexes);
+                }
+                let listed = wanted.iter().filter_map(|(name, indexes)| {
+                    moving(image.topic(name)?, |index| indexes.contains(&index))
+                });
+                listed.collect()
+            }
         };
         MaybeFuture::Ready(response.with_error_message(None).with_topics(topics))
     }

@@ -3,7 +3,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use kafka_protocol::messages::alter_user_scram_credentials_response::AlterUserScramCredentialsResult;
 use kafka_protocol::messages::describe_user_scram_credentials_response::{
     CredentialInfo, DescribeUserScramCredentialsResult,
@@ -15,6 +14,7 @@ use kafka_protocol::messages::{
 use ketcd_base::types::MaybeFuture;
 use ketcd_broker::auth::users::{self, CredentialChange};
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::{Deadline, each};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_security::sasl::scram::{Hash, ITERATIONS, Verifier};
 
@@ -33,15 +33,17 @@ impl AsyncApi for AlterUserScramCredentialsRequest {
         let changes = changes(&self);
         let context = &context;
         let access = &access;
-        let results = changes.into_iter().map(|(user, changes)| async move {
+        let deadline = Deadline::without_timeout();
+        let results = each(changes, |(user, changes)| async move {
             let altered = async {
                 access.cluster(Operation::Alter)?;
+                deadline.start_element()?;
                 context.broker.auth.alter_user(&user, changes?, &context.who()).await
             };
             let result = AlterUserScramCredentialsResult::default().with_user(text(&user));
             with_outcome!(result, altered.await)
         });
-        AlterUserScramCredentialsResponse::default().with_results(join_all(results).await)
+        AlterUserScramCredentialsResponse::default().with_results(results.await)
     }
 }
 

@@ -43,7 +43,7 @@ impl RawApi for ShareFetch {
         let bytes_max =
             context.broker.broker_config().fetch_max_bytes.min(context.quota_bytes_max(Quota::ConsumerBytes));
         let limits = Limits {
-            max_wait: max_wait(request.max_wait_ms, size_bytes),
+            max_wait: max_wait(&context, request.max_wait_ms, size_bytes),
             max_bytes: usize::try_from(request.max_bytes).unwrap_or(0).min(bytes_max),
         };
         let fetch = |context, access| {
@@ -134,6 +134,7 @@ fn respond(
     responses: Result<PartitionResponses, ApiError>,
     mut pause: Duration,
 ) -> Response {
+    let record_bytes = responses.as_ref().map_or(0, |responses| responses.size_bytes);
     let mut body = match responses {
         Ok(responses) => {
             pause = pause.max(context.count_bytes(Quota::ConsumerBytes, responses.size_bytes));
@@ -149,6 +150,7 @@ fn respond(
     count_errors(<ShareFetch as Request>::KEY, &body);
     Response {
         chunks: body.encode_frame(context.version, context.correlation_id),
+        exempt_bytes: record_bytes,
         pause,
         ..Response::default()
     }

@@ -10,6 +10,7 @@ use std::collections::BTreeSet;
 use ketcd_base::types::TopicId;
 use ketcd_broker::Broker;
 use ketcd_broker::errors::ApiError;
+use ketcd_broker::requests::elements::each;
 use ketcd_coordinator::group::command::{
     AlterStartOffsets, DeleteStartOffsets, InitializedPartitions, Name, Partitions, StartOffsets,
 };
@@ -26,7 +27,7 @@ use ketcd_protocol::messages::share_state::{NO_START, SummarizeState};
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{check_share_groups, each};
+use super::dispatch::wire_groups::check_share_groups;
 
 impl AsyncApi for DescribeShareGroupOffsets {
     const VERSIONS: Versions = 0..=1;

@@ -7,8 +7,8 @@
 use std::sync::Arc;
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use kafka_protocol::protocol::Request;
+use ketcd_broker::requests::elements::each;
 use ketcd_broker::share::state::StateRequest;
 use ketcd_protocol::apis;
 use ketcd_protocol::messages::share_state::{
@@ -76,9 +76,7 @@ fn respond<Q: StateRequest>(context: RequestContext, group: Arc<str>, mut topics
             let replies = match allowed {
                 Ok(()) => {
                     let coordinator = &context.broker.coordinators.share;
-                    let asked: Vec<_> =
-                        requests.iter().map(|one| one.ask(coordinator, &group, topic)).collect();
-                    join_all(asked).await
+                    each(&requests, |one| one.ask(coordinator, &group, topic)).await
                 }
                 Err(error) => requests.iter().map(|one| one.refused(error)).collect(),
             };

@@ -12,10 +12,10 @@
 //! - EndTxn: the response is sent when the decision is stored; the markers follow. v5+: the producer gets
 //!   another epoch for its next transaction (KIP-890).
 
-use futures_util::future::join_all;
 use ketcd_base::types::{MaybeFuture, Producer, ProducerId};
 use ketcd_base::warn;
 use ketcd_broker::Broker;
+use ketcd_broker::requests::elements::each;
 use ketcd_coordinator::transaction::command::{AddToTransaction, Ended, Init, TxnError};
 use ketcd_coordinator::transaction::state::first;
 use ketcd_metadata::Remedy;
@@ -106,10 +106,10 @@ impl Api for AddPartitionsToTxn {
                 if let Err(error) = access.cluster(Operation::ClusterAction) {
                     return AddPartitionsToTxnResponse::with_error(error);
                 }
-                let added = transactions.into_iter().map(|transaction| async {
+                let added = each(transactions, |transaction| async {
                     (transaction.id.clone(), add(&broker, &access, version, transaction).await)
                 });
-                response.transactions = join_all(added).await;
+                response.transactions = added.await;
             } else {
                 let transaction = AddToTransaction { id, producer, verify_only: false, partitions };
                 response.topics = add(&broker, &access, version, transaction).await;

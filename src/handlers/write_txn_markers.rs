@@ -5,11 +5,11 @@
 //! transaction that hangs.
 
 use bytes::Bytes;
-use futures_util::future::join_all;
 use kafka_protocol::protocol::Request;
 use ketcd_base::debug;
 use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::Permissions;
+use ketcd_broker::requests::elements::each;
 use ketcd_broker::transactions::markers::end_of;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::partition_errors::{PartitionError, PartitionErrors};
@@ -33,28 +33,43 @@ impl RawApi for WriteTxnMarkers {
         let is_allowed = permissions.as_ref().is_none_or(may_write);
         permissions.iter().for_each(|permissions| context.log_denied("WriteTxnMarkers", permissions));
         Ok(Reply::Pending(Box::pin(async move {
-            let markers = request.markers.iter().map(|marker| write(&context.broker, marker, is_allowed));
-            let response = WriteTxnMarkersResponse { markers: join_all(markers).await, ..Default::default() };
+            let markers = write_all(&context.broker, &request.markers, is_allowed).await;
+            let response = WriteTxnMarkersResponse { markers, ..Default::default() };
             encode::<Self>(&context, &response).map(Into::into)
         })))
     }
 }
 
-async fn write(broker: &Broker, marker: &TxnMarker, is_allowed: bool) -> (i64, PartitionErrors) {
-    let end = end_of(marker);
-    let topics = marker.partitions.topics().map(|(topic, indexes)| async move {
-        let written = indexes.iter().map(|index| async move {
-            let error = if !is_allowed {
-                ErrorCode::ClusterAuthorizationFailed
-            } else if let Err(cause) = broker.transactions.write_marker(topic, *index, end).await {
-                debug!(%topic, index, error = %cause, "a marker is refused");
-                cause.code
-            } else {
-                ErrorCode::None
-            };
-            PartitionError { index: *index, error }
-        });
-        (topic.clone(), join_all(written).await)
+/// Returns the result of each partition, by producer id and topic.
+async fn write_all(broker: &Broker, markers: &[TxnMarker], is_allowed: bool) -> Vec<(i64, PartitionErrors)> {
+    let mut writes = Vec::new();
+    for marker in markers {
+        writes.extend(marker.partitions.iter().map(|(topic, index)| (marker, topic, index)));
+    }
+    let results = each(writes, |(marker, topic, index)| async move {
+        let error = if is_allowed {
+            write(broker, marker, topic, index).await
+        } else {
+            ErrorCode::ClusterAuthorizationFailed
+        };
+        PartitionError { index, error }
     });
-    (marker.producer.id.get(), join_all(topics).await)
+
+    let mut results = results.await.into_iter();
+    let mut by_producer = Vec::with_capacity(markers.len());
+    for marker in markers {
+        let topics = marker.partitions.topics();
+        let topics =
+            topics.map(|(topic, indexes)| (topic.clone(), results.by_ref().take(indexes.len()).collect()));
+        by_producer.push((marker.producer.id.get(), topics.collect()));
+    }
+    by_producer
+}
+
+async fn write(broker: &Broker, marker: &TxnMarker, topic: &str, index: i32) -> ErrorCode {
+    let Err(cause) = broker.transactions.write_marker(topic, index, end_of(marker)).await else {
+        return ErrorCode::None;
+    };
+    debug!(%topic, index, error = %cause, "a marker is refused");
+    cause.code
 }

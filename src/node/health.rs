@@ -108,7 +108,7 @@ impl Serving {
     /// A warning while requests wait for memory. The probe still passes: otherwise hostile clients could make
     /// a broker unready for all others.
     fn request_memory(&self) -> Option<Check> {
-        let waiting = self.server.upgrade()?.waiting_for_memory();
+        let waiting = self.server.upgrade()?.waiting_for_memory() + self.broker.request_memory.waiting();
         let detail = format!("queued.max.request.bytes is used up, waiting connections: {waiting}");
         (waiting > 0).then(|| Check::warning("request memory", detail))
     }

@@ -28,8 +28,11 @@ const STRING_BYTES_MAX: usize = i16::MAX as usize;
 pub struct Checked {
     /// Bytes after the last field. Kafka ignores them.
     pub trailing_bytes: usize,
-    /// Number of structs and strings in arrays, which determines the allocations of the decoder.
+    /// Number of elements in all arrays, which determines the allocations of the decoder.
     pub elements: usize,
+    /// Size of all strings. A string counts once more for each element that it applies to, because a handler
+    /// may copy the name of a topic for each of its partitions.
+    pub text_bytes: usize,
 }
 
 impl Checked {
@@ -49,13 +52,20 @@ pub fn check(api_key: i16, version: i16, body: &[u8]) -> Result<Checked, DecodeE
     let mut reader = Reader::new(body, version, version >= api.flexible_from);
     let mut counts = Counts::default();
     counts.fields(&mut reader, api.request)?;
-    Ok(Checked { trailing_bytes: reader.remaining(), elements: counts.elements })
+    Ok(Checked {
+        trailing_bytes: reader.remaining(),
+        elements: counts.elements,
+        text_bytes: counts.text_bytes,
+    })
 }
 
 /// What the codec allocates memory for.
 #[derive(Default)]
 struct Counts {
     elements: usize,
+    text_bytes: usize,
+    /// Size of the strings that were read so far in the current struct and in the structs around it.
+    enclosing_text_bytes: usize,
     unknown_tags: usize,
 }
 
@@ -81,12 +91,14 @@ impl Counts {
         fields: &'static [Field],
     ) -> Result<(), DecodeError> {
         let size_bytes = if count > 1 { fixed_size(fields, reader.version) } else { None };
+        let enclosing_text_bytes = self.enclosing_text_bytes;
         for _ in 0..count {
             match size_bytes {
                 Some(bytes) if reader.skip(bytes, "").is_ok() => self.tagged_fields(reader, fields)?,
                 // This also names the field in which a request ends.
                 _ => self.fields(reader, fields)?,
             }
+            self.enclosing_text_bytes = enclosing_text_bytes;
         }
         Ok(())
     }
@@ -121,7 +133,10 @@ impl Counts {
         let nullable = || field.nullable.contain(version);
         match field.kind {
             Kind::Fixed(bytes) => reader.skip(bytes, name),
-            Kind::String => string(reader, name, nullable()),
+            Kind::String => {
+                self.enclosing_text_bytes += self.string(reader, name, nullable())?;
+                Ok(())
+            }
             Kind::Bytes => {
                 let bytes = reader.length(name, nullable())?;
                 reader.skip(bytes.unwrap_or(0), name)
@@ -131,7 +146,8 @@ impl Counts {
                 reader.skip(count * bytes, name)
             }
             Kind::StringArray => {
-                (0..self.elements(reader, name, nullable())?).try_for_each(|_| string(reader, name, false))
+                let count = self.elements(reader, name, nullable())?;
+                (0..count).try_for_each(|_| self.string(reader, name, false).map(drop))
             }
             Kind::Struct(_) if nullable() && !reader.is_present(name)? => Ok(()),
             Kind::Struct(fields) => self.fields(reader, fields),
@@ -152,7 +168,24 @@ impl Counts {
     ) -> Result<usize, DecodeError> {
         let count = reader.length(field, nullable)?.unwrap_or(0);
         self.elements = self.elements.saturating_add(count);
+        self.text_bytes = self.text_bytes.saturating_add(count.saturating_mul(self.enclosing_text_bytes));
         if self.elements > ELEMENTS_MAX { Err(DecodeError::TooManyElements { field }) } else { Ok(count) }
+    }
+
+    /// Skips a string, and returns its size.
+    fn string(
+        &mut self,
+        reader: &mut Reader<'_>,
+        field: &'static str,
+        nullable: bool,
+    ) -> Result<usize, DecodeError> {
+        let length = reader.string_length(field, nullable)?.unwrap_or(0);
+        if length > STRING_BYTES_MAX {
+            return Err(DecodeError::TooLong { field });
+        }
+        reader.skip(length, field)?;
+        self.text_bytes = self.text_bytes.saturating_add(length);
+        Ok(length)
     }
 }
 
@@ -163,11 +196,4 @@ fn fixed_size(fields: &[Field], version: i16) -> Option<usize> {
         _ => None,
     };
     fields.iter().filter(|field| field.is_in(version)).map(size_of).sum()
-}
-
-fn string(reader: &mut Reader<'_>, field: &'static str, nullable: bool) -> Result<(), DecodeError> {
-    match reader.string_length(field, nullable)?.unwrap_or(0) {
-        length if length > STRING_BYTES_MAX => Err(DecodeError::TooLong { field }),
-        length => reader.skip(length, field),
-    }
 }

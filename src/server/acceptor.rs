@@ -140,6 +140,7 @@ impl Acceptor {
             fetch_pace: FetchPace::new(self.runtimes.are_cores_full()),
             fetch_rotation: FetchRotation::default(),
             is_librdkafka: false.into(),
+            awaits_memory: false.into(),
             login: identify::before_handshake(&self.listener.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };

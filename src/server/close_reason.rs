@@ -33,6 +33,14 @@ impl CloseEvent {
             // The link has its own line in the log.
             CloseReason::BrokenLink => return Self::quiet(CloseLabel::BrokenLink),
             CloseReason::Malformed(_) => (CloseLabel::BadRequest, "check the client's version and settings"),
+            CloseReason::TooLarge { .. } => (
+                CloseLabel::BadRequest,
+                "name fewer topics or partitions in one request, or raise queued.max.request.bytes",
+            ),
+            CloseReason::ResponsesUnread { .. } => (
+                CloseLabel::Stalled,
+                "look for clients that do not read their responses, or raise queued.max.request.bytes",
+            ),
             CloseReason::Unsupported { .. } => {
                 (CloseLabel::BadRequest, "use a client that asks for ApiVersions first")
             }

@@ -21,6 +21,7 @@ use tokio_util::sync::CancellationToken;
 use super::acceptor;
 use super::admission::Admission;
 use super::budget::Budget;
+use super::budget::large_responses::LargeResponses;
 use super::listener::{BoundListener, ServerError, bind, listen};
 use super::options::ServerOptions;
 use super::runtimes::DataRuntimes;
@@ -38,6 +39,7 @@ pub(super) struct ServerState {
     pub(super) budget: Arc<Budget>,
     /// Size of the responses that clients have not read.
     pub(super) unread: Arc<AtomicUsize>,
+    pub(super) large_responses: LargeResponses,
     pub(super) admission: Arc<Admission>,
     pub(super) close_log: LineLimit<(IpAddr, &'static str)>,
     /// Accepted connections, for `max.connection.creation.rate`.
@@ -142,6 +144,7 @@ impl BoundServer {
             service,
             budget: budget.clone(),
             unread: Arc::default(),
+            large_responses: LargeResponses::new(options.unread_bytes_max),
             admission: Arc::new(Admission::new(options.connections_max, options.connection_limits.clone())),
             close_log: LineLimit::default(),
             accepted: Mutex::default(),

@@ -87,7 +87,8 @@ pub struct ServerOptions {
     /// `max.poll.interval.ms` before it reads on. If all clients together have more than `unread_bytes_max`
     /// unread, the limit is 1/30 of it.
     pub unread_timeout: Duration,
-    /// Memory limit for unread responses: see `unread_timeout`.
+    /// Memory limit for unread responses. Above it, `unread_timeout` is shorter, and a further large response
+    /// closes its connection.
     pub unread_bytes_max: usize,
     /// The most connections that the process has files for, whatever `max.connections` is.
     pub connections_max: usize,

@@ -181,6 +181,15 @@ fn arrays_within_arrays_share_one_limit_of_elements() {
 }
 
 #[test]
+fn name_of_a_topic_counts_again_for_each_of_its_partitions() {
+    // Fetch v4 with two topics, whose names have 5 bytes, of 100 partitions each.
+    let topic = [&[0, 5][..], b"topic", &100i32.to_be_bytes(), &[0u8; 16].repeat(100)].concat();
+    let body = [&[0u8; 17][..], &2i32.to_be_bytes(), &topic.repeat(2)].concat();
+
+    assert_eq!(guard::check(1, 4, &body).unwrap().text_bytes, 2 * (5 + 100 * 5));
+}
+
+#[test]
 fn element_size_in_guard_is_close_to_allocation_of_codec() {
     // Metadata v0 (empty names of 2 bytes each) is the worst case: the fewest bytes for the largest struct.
     let count = 100_000usize;

@@ -29,13 +29,15 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 /// The users of large buffers. Each has a fixed part of the memory limit, so that none can make another wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryPool {
-    /// The frames of all connections, unless `queued.max.request.bytes` is set.
+    /// The frames of all connections, unless `queued.max.request.bytes` is set. Handlers get as much again.
     Requests,
+    /// The one response that may be larger than the memory that its request has reserved.
+    LargestResponse,
     /// Decompressed records.
     Decompression,
     /// The maps of keys and the write buffers of all cleaner threads.
     Cleaner,
-    /// One decoded request. Handlers make a few copies of it.
+    /// One decoded request of another broker, which never waits for memory.
     DecodedRequest,
     /// The responses that the fetchers of a follower get from one leader.
     ReplicaFetches,
@@ -55,6 +57,7 @@ impl MemoryPool {
     pub const fn of(self, limit_bytes: usize) -> usize {
         limit_bytes
             / match self {
+                Self::LargestResponse => 2,
                 Self::Requests => 4,
                 Self::Decompression | Self::Cleaner | Self::ReadAhead | Self::Producers => 8,
                 Self::RemoteCache => 16,
@@ -124,7 +127,7 @@ impl MemoryBudget {
     }
 }
 
-type Acquire = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send>>;
+type Acquire = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send + Sync>>;
 
 /// The memory of one holder within a [`MemoryBudget`]. Dropping it returns everything.
 pub struct HeldMemory {
@@ -140,6 +143,15 @@ impl HeldMemory {
         Self { budget, open_bytes: 0, assured: None, waiting: None }
     }
 
+    /// Takes `step` more bytes if the open part has them.
+    pub fn try_grow(&mut self, step: usize) -> bool {
+        let is_taken = self.budget.take_open(step);
+        if is_taken {
+            self.open_bytes += step;
+        }
+        is_taken
+    }
+
     /// Takes `step` more bytes, or registers to be woken when they can be taken. `rest` is all that the
     /// holder may still need, `step` included: at most [`MemoryBudget::largest_bytes`]. With `may_use_open`
     /// false only an assured piece is taken.
@@ -153,8 +165,7 @@ impl HeldMemory {
         if self.assured.is_some() {
             return Poll::Ready(());
         }
-        if may_use_open && self.budget.take_open(step) {
-            self.open_bytes += step;
+        if may_use_open && self.try_grow(step) {
             self.stop_waiting();
             return Poll::Ready(());
         }

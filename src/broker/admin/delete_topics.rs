@@ -4,7 +4,6 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use futures_util::future::join_all;
 use ketcd_base::types::{TopicId, words};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_metadata::{DeletionStep, MetadataError};
@@ -13,6 +12,7 @@ use ketcd_protocol::error::ErrorCode;
 use super::Admin;
 use super::topics::is_internal;
 use crate::errors::ApiError;
+use crate::requests::elements::{Deadline, each};
 use crate::strays::StraySearch;
 
 /// What the deletions of one request share.
@@ -34,6 +34,7 @@ impl Admin {
         ids: BTreeSet<TopicId>,
         request: &Deletions,
     ) -> BTreeMap<TopicId, Result<(), ApiError>> {
+        let deadline = Deadline::after(request.timeout);
         let image = self.cx.image();
         let mut results = BTreeMap::new();
         let mut steps = BTreeMap::new();
@@ -47,15 +48,16 @@ impl Admin {
         }
 
         let written = self.cx.metadata.advance_deletions(steps.clone()).await;
-        let of_topics = written.into_iter().map(|(id, written)| {
+        let of_topics = each(written, |(id, written)| {
             let is_permanent = matches!(steps.get(&id), Some(DeletionStep::EndUndo));
             let name = image.topics.get(&id).map_or("", |topic| topic.name.as_str());
-            self.finish_deletion(name, is_permanent, written, request).map(move |result| (id, result))
+            self.finish_deletion(name, is_permanent, written, request, deadline)
+                .map(move |result| (id, result))
         });
         let of_strays =
-            strays.into_iter().map(|id| self.delete_strays(id, request).map(move |result| (id, result)));
+            each(strays, |id| self.delete_strays(id, request, deadline).map(move |result| (id, result)));
 
-        let (of_topics, of_strays) = tokio::join!(join_all(of_topics), join_all(of_strays));
+        let (of_topics, of_strays) = tokio::join!(of_topics, of_strays);
         results.extend(of_topics.into_iter().chain(of_strays));
         results
     }
@@ -67,6 +69,7 @@ impl Admin {
         is_permanent: bool,
         written: Result<i64, MetadataError>,
         request: &Deletions,
+        deadline: Deadline,
     ) -> Result<(), ApiError> {
         let revision = written?;
         let what = format!("deleted topic {topic}");
@@ -75,7 +78,7 @@ impl Admin {
         } else {
             self.audit_topic(&request.who, request.are_many, &what, revision);
         }
-        Ok(self.cx.wait_until_applied(revision, request.timeout).await?)
+        Ok(self.cx.wait_until_applied(revision, deadline.remaining()).await?)
     }
 
     /// What a request to delete a topic writes; `None` if the topic is not in etcd.
@@ -106,14 +109,20 @@ impl Admin {
         }))
     }
 
-    async fn delete_strays(&self, id: TopicId, request: &Deletions) -> Result<(), ApiError> {
-        let Deletions { strays, timeout, who, .. } = request;
+    async fn delete_strays(
+        &self,
+        id: TopicId,
+        request: &Deletions,
+        deadline: Deadline,
+    ) -> Result<(), ApiError> {
+        deadline.start_element()?;
+        let Deletions { strays, who, .. } = request;
         let found = strays.find(&self.strays, id).await;
         let (name, holders) = found.ok_or(ErrorCode::UnknownTopicOrPartition)?;
         let brokers = words::count(holders.len(), "broker");
         let revision = self.cx.metadata.delete_unknown_topic(id, name, holders.into_iter().collect()).await?;
         let what = format!("deleted the logs of topic {id}, which was not in etcd, on {brokers}");
         self.cx.audit(who, what, revision);
-        Ok(self.cx.wait_until_applied(revision, *timeout).await?)
+        Ok(self.cx.wait_until_applied(revision, deadline.remaining()).await?)
     }
 }

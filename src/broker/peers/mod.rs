@@ -22,6 +22,16 @@ pub(super) const CLIENT_ID: &str = "ketcd-broker";
 /// Time limit for opening a connection, and for each response.
 pub(super) const RESPONSE_TIMEOUT: Duration = Duration::from_secs(2);
 
+/// The client id of the fetchers of a follower.
+pub(super) fn fetcher_client_id(follower: BrokerId) -> String {
+    format!("broker-{follower}-fetcher")
+}
+
+/// Whether brokers use this client id when they send requests to each other.
+pub fn is_broker_client_id(id: &str) -> bool {
+    id == CLIENT_ID || (id.starts_with("broker-") && id.ends_with("-fetcher"))
+}
+
 /// Sends requests to other brokers, and keeps the idle connections.
 pub struct Peers {
     pub(super) cx: Arc<BrokerContext>,

@@ -3,7 +3,6 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use ketcd_base::types::TopicId;
 use ketcd_base::warn;
 use ketcd_coordinator::group::command::{Command, Name, StateChange};
@@ -19,6 +18,7 @@ use ketcd_replication::Partition;
 
 use super::ShareGroups;
 use super::channel::Channel;
+use crate::requests::elements::each;
 
 /// How long a request is repeated: long enough for a failover of the coordinator, and shorter than clients
 /// wait.
@@ -102,15 +102,11 @@ impl ShareGroups {
         group: &Name,
         requests: &[(TopicId, Q)],
     ) -> Vec<Q::Response> {
-        let ask = async |topic, request: Q| {
-            let key = ShareKey { group: group.clone(), topic, index: request.index() };
-            self.ask_with_retries(&key, request).await
-        };
-        let mut responses = Vec::new();
-        for (topic, request) in requests {
-            responses.push(ask(*topic, request.clone()));
-        }
-        join_all(responses).await
+        let responses = each(requests, |(topic, request)| async move {
+            let key = ShareKey { group: group.clone(), topic: *topic, index: request.index() };
+            self.ask_with_retries(&key, request.clone()).await
+        });
+        responses.await
     }
 
     /// The stored progress, read without fencing a leader.

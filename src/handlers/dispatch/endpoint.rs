@@ -12,6 +12,7 @@ use ketcd_base::types::{MaybeFuture, shortened};
 use ketcd_base::{error, info};
 use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::{Denied, Permissions};
+use ketcd_broker::requests::memory::Reservation;
 use ketcd_config::ListenerConfig;
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
@@ -40,6 +41,9 @@ pub struct RequestContext {
     pub correlation_id: i32,
     /// `client.id`, if the client gave one.
     pub client_id: Option<StrBytes>,
+    /// The memory of a large request. It is returned with the last clone of the context, so a handler keeps
+    /// its context until the response is encoded.
+    pub memory: Option<Arc<Reservation>>,
 }
 
 impl RequestContext {

@@ -65,6 +65,7 @@ fn connection(broker: &Broker, login: Login, address: IpAddr) -> Connection {
         fetch_pace: FetchPace::default(),
         fetch_rotation: FetchRotation::default(),
         is_librdkafka: false.into(),
+        awaits_memory: false.into(),
         login,
     }
 }

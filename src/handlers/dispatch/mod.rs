@@ -4,6 +4,7 @@ pub(super) mod access;
 pub mod endpoint;
 pub mod in_process;
 pub(super) mod leader_hints;
+pub(super) mod long_list;
 pub(super) mod outcome;
 pub(super) mod quotas;
 pub mod refused_batches;

@@ -30,6 +30,9 @@ pub struct Connection {
     pub fetch_rotation: FetchRotation,
     /// Its ApiVersions request has named that library, or one of its bindings.
     pub is_librdkafka: AtomicBool,
+    /// Its latest request waits for memory, and has not reached its handler. The server starts no later
+    /// request meanwhile, because that one would overtake it.
+    pub awaits_memory: AtomicBool,
     /// Who the client is.
     pub login: Login,
 }
@@ -46,6 +49,9 @@ pub struct Response {
     pub files: FilesOfSlices,
     /// The bytes of fetched records that were read from the bucket.
     pub remote_bytes: usize,
+    /// The bytes that do not count against the server's limit for large responses: fetched records, a body
+    /// that many responses share, or a body that has a limit of its own.
+    pub exempt_bytes: usize,
     /// Why the connection is closed after this response.
     pub then_close: Option<CloseReason>,
     /// How long the connection is not read after this response, because the client has used up a quota.
@@ -56,6 +62,24 @@ impl Response {
     /// How many bytes go to the socket.
     pub fn size_bytes(&self) -> usize {
         self.chunks.iter().map(Bytes::len).sum()
+    }
+
+    /// Drops `guard` when the last byte is sent, or the connection ends.
+    pub fn keep_until_sent(&mut self, guard: impl Send + 'static) {
+        if let Some(last) = self.chunks.last_mut() {
+            *last = Bytes::from_owner(Guarded { bytes: std::mem::take(last), _guard: guard });
+        }
+    }
+}
+
+struct Guarded<G> {
+    bytes: Bytes,
+    _guard: G,
+}
+
+impl<G> AsRef<[u8]> for Guarded<G> {
+    fn as_ref(&self) -> &[u8] {
+        &self.bytes
     }
 }
 
@@ -89,6 +113,26 @@ pub enum CloseReason {
     /// The frame is not a valid request.
     #[error("malformed request: {0}")]
     Malformed(String),
+    /// The broker has not enough memory to decode and handle the request, and so cannot build a response
+    /// with an error for each element either. Kafka also closes the connection of a request that is too
+    /// large.
+    #[error(
+        "a {api} request with {elements} elements needs about {bytes} bytes of memory, and one request may \
+         use {bytes_max}"
+    )]
+    TooLarge {
+        /// Kafka's name of the API.
+        api: &'static str,
+        elements: usize,
+        bytes: usize,
+        bytes_max: usize,
+    },
+    /// The broker has no memory to keep a large response until the client has read it.
+    #[error(
+        "a response of {bytes} bytes is dropped, because clients have not read {unsent_bytes} bytes of \
+         earlier ones"
+    )]
+    ResponsesUnread { bytes: usize, unsent_bytes: usize },
     /// An API or version that is not supported. Kafka closes the connection too.
     #[error("api key {key} version {version} is not served")]
     Unsupported {

@@ -1,18 +1,23 @@
-//! Passes a frame to its handler: header, guard, registry.
+//! Passes a frame to its handler. It reads the header, lets the guard validate the body, and reserves the
+//! memory that the handler needs ([`ketcd_broker::requests::memory`]).
 
-use std::fmt::Display;
 use std::net::IpAddr;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use kafka_protocol::messages::ApiKey;
 use ketcd_base::telemetry::events;
 use ketcd_base::types::memory::MemoryPool;
-use ketcd_broker::Broker;
+use ketcd_broker::auth::permissions::Permissions;
+use ketcd_broker::requests::memory::{Demand, RequestKind};
+use ketcd_broker::{Broker, is_broker_client_id};
 use ketcd_protocol::codec::header;
+use ketcd_protocol::guard::Checked;
 use ketcd_protocol::{apis, guard};
 
-use super::endpoint::{RequestContext, malformed};
+use super::access::Operation;
+use super::endpoint::{ApiEntry, RequestContext, malformed};
 use super::relay;
 use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
 use crate::{api_versions, find, sasl_authenticate};
@@ -39,6 +44,7 @@ impl BrokerService {
             version,
             correlation_id,
             client_id,
+            memory: None,
         };
         if connection.login.has_bare_tokens() {
             return Ok(sasl_authenticate::bare_token(&context(0, 0, None), frame));
@@ -62,34 +68,56 @@ impl BrokerService {
             }
             return Err(CloseReason::Unsupported { key, version });
         };
-        self.check_body(key, version, &body)?;
+        let checked = guard::check(key, version, &body).map_err(|cause| malformed(key, cause))?;
+        if checked.trailing_bytes > 0 {
+            events::TRAILING_BYTES_REQUESTS.count();
+        }
 
         if let Some(to) = relay::destination(&context, key) {
             return Ok(relay::forward(context, to, key, body));
         }
-        (endpoint.call)(context, body)
+        match Demand::of(RequestKind::of(key), &checked) {
+            None => (endpoint.call)(context, body),
+            Some(demand) => call_with_memory(endpoint, context, body, demand, checked),
+        }
+    }
+}
+
+/// Calls the handler of a large request as soon as it has its memory (rule X3).
+fn call_with_memory(
+    endpoint: &'static ApiEntry,
+    context: RequestContext,
+    body: Bytes,
+    demand: Demand,
+    checked: Checked,
+) -> Result<Reply, CloseReason> {
+    let broker = Arc::clone(&context.broker);
+    let decoded_bytes_max = MemoryPool::DecodedRequest.of(broker.broker_config().memory_limit_bytes);
+    if is_from_broker(&context) && checked.memory_bytes() <= decoded_bytes_max {
+        return (endpoint.call)(context, body);
     }
 
-    /// Validates the counts and lengths in a request before it is decoded.
-    #[inline]
-    fn check_body(&self, key: i16, version: i16, body: &Bytes) -> Result<(), CloseReason> {
-        let malformed = |cause: &dyn Display| malformed(key, cause);
-        let checked = guard::check(key, version, body).map_err(|cause| malformed(&cause))?;
-
-        // A decoded request may use as much memory as the largest frame, but only a small part of the memory
-        // limit (rule X3).
-        let config = self.broker.broker_config();
-        let memory_bytes_max =
-            config.socket_request_max_bytes.min(MemoryPool::DecodedRequest.of(config.memory_limit_bytes));
-        if checked.memory_bytes() > memory_bytes_max {
-            return Err(malformed(&format!("its {} elements are too many", checked.elements)));
-        }
-
-        if checked.trailing_bytes > 0 {
-            events::TRAILING_BYTES_REQUESTS.count();
-        }
-        Ok(())
+    let bytes_max = broker.request_memory.largest_bytes();
+    if demand.bytes > bytes_max {
+        let elements = checked.elements;
+        return Err(CloseReason::TooLarge { api: endpoint.name, elements, bytes: demand.bytes, bytes_max });
     }
+    if let Some(memory) = broker.request_memory.try_reserve(demand) {
+        return (endpoint.call)(RequestContext { memory: Some(Arc::new(memory)), ..context }, body);
+    }
+
+    context.connection.awaits_memory.store(true, Ordering::Relaxed);
+    Ok(Reply::Pending(Box::pin(async move {
+        let memory = broker.request_memory.reserve(demand).await;
+        context.connection.awaits_memory.store(false, Ordering::Relaxed);
+        (endpoint.call)(RequestContext { memory: Some(Arc::new(memory)), ..context }, body)?.await
+    })))
+}
+
+/// Any client can choose the client id of brokers, so the permission decides.
+fn is_from_broker(context: &RequestContext) -> bool {
+    let may_act = |permissions: Permissions| permissions.whole_cluster(Operation::ClusterAction);
+    context.client_id.as_deref().is_some_and(is_broker_client_id) && context.permissions().is_none_or(may_act)
 }
 
 impl Service for BrokerService {

@@ -121,6 +121,15 @@ pub fn keep_first<T, K: Ord>(all: &mut Vec<T>, key: impl Fn(&T) -> K) {
     all.retain(|one| seen.insert(key(one)));
 }
 
+/// Keeps each partition only where a request first names it, also if the request repeats its topic. This is
+/// for APIs whose result for one partition can be large.
+pub fn keep_first_partitions<'a, T: Ord + Copy>(topics: impl IntoIterator<Item = (T, &'a mut Vec<i32>)>) {
+    let mut seen = BTreeSet::new();
+    for (topic, indexes) in topics {
+        indexes.retain(|index| seen.insert((topic, *index)));
+    }
+}
+
 /// Type code of topics in requests about configurations.
 pub const RESOURCE_TOPIC: i8 = 2;
 /// Type code of brokers in requests about configurations.

@@ -3,7 +3,6 @@
 use std::net::{IpAddr, Ipv6Addr};
 
 use futures_util::future::FutureExt;
-use futures_util::stream::{self, StreamExt};
 use kafka_protocol::protocol::StrBytes;
 use ketcd_base::types::{MaybeFuture, TopicId, random};
 use ketcd_broker::errors::ApiError;
@@ -16,9 +15,6 @@ use ketcd_protocol::error::ErrorCode;
 use super::access::{Access, ResourceType};
 use super::endpoint::RequestContext;
 use super::wire::{GROUP_OPERATIONS, OPERATIONS_OMITTED};
-
-/// Groups of one request that are handled at a time. Limits the memory of a request that names a million.
-const CONCURRENT_GROUPS: usize = 64;
 
 /// First version of OffsetCommit and OffsetFetch with topic ids instead of names.
 pub const FIRST_VERSION_WITH_TOPIC_IDS: i16 = 10;
@@ -104,14 +100,6 @@ pub fn poll_in_order<R: Send + 'static>(
         Some(response) => MaybeFuture::Ready(response),
         None => MaybeFuture::Pending(response),
     }
-}
-
-/// Calls `ask` for many groups, a few at a time. The results are in the order of `questions`.
-pub async fn each<Q, F, A>(questions: impl IntoIterator<Item = Q>, ask: impl FnMut(Q) -> F) -> Vec<A>
-where
-    F: Future<Output = A>,
-{
-    stream::iter(questions).map(ask).buffered(CONCURRENT_GROUPS).collect().await
 }
 
 #[cfg(test)]

@@ -351,7 +351,9 @@ async fn wait_for_appends(topics: &mut [TopicAppend], refused_batches: &RefusedB
 
     let mut appends = Vec::new();
     for TopicAppend { name, id, partitions } in topics {
-        appends.extend(partitions.iter_mut().map(|append| append.wait(name, *id, refused_batches)));
+        let pending =
+            partitions.iter_mut().filter(|append| matches!(append.outcome, MaybeFuture::Pending(_)));
+        appends.extend(pending.map(|append| append.wait(name, *id, refused_batches)));
     }
     join_all(appends).await;
 }

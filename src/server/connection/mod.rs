@@ -11,6 +11,7 @@ mod placement;
 use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
 use std::time::Duration;
 
@@ -222,7 +223,7 @@ impl ConnectionTask {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
 
-            match self.pipeline.poll_responses(cx) {
+            match self.pipeline.poll_responses(cx, &self.shared.large_responses) {
                 Ok(frames_bytes) => self.release_frames(frames_bytes),
                 Err(panicked) => return Poll::Ready(CloseEvent::panicked(&panicked)),
             }
@@ -292,7 +293,10 @@ impl ConnectionTask {
     /// Whether earlier requests allow the next one to start.
     fn may_start(&self) -> bool {
         match &self.next {
-            NextRequest::Arrived(request) => self.pipeline.admits(request.concurrency),
+            NextRequest::Arrived(request) => {
+                self.pipeline.admits(request.concurrency)
+                    && !self.connection.awaits_memory.load(Ordering::Relaxed)
+            }
             NextRequest::Unknown | NextRequest::Arriving(_) => true,
         }
     }
@@ -393,7 +397,11 @@ impl ConnectionTask {
 
         let service = &self.shared.service;
         let connection = &self.connection;
-        match std::panic::catch_unwind(AssertUnwindSafe(|| service.call(connection, frame))) {
+        let call = || match service.call(connection, frame) {
+            Reply::Ready(Ok(response)) => Reply::Ready(self.shared.large_responses.admit(response)),
+            reply => reply,
+        };
+        match std::panic::catch_unwind(AssertUnwindSafe(call)) {
             Ok(Reply::Ready(Ok(response))) => {
                 self.release_frames(bytes);
                 self.pipeline.push_ready(api_key, self.now, response);

@@ -1,10 +1,13 @@
-//! The log and the metrics do not grow with the number of topics.
+//! The log, the metrics and the duration of a request do not grow with the number of topics.
 
 use std::ops::Range;
 
-use harness::client::Producer;
+use harness::client::{Producer, new_topic};
 use harness::etcd::Release;
 use harness::{Broker, Etcd, Weight, directory, eventually};
+use ketcd::broker::requests::elements::CONCURRENT_MAX;
+use ketcd::client::messages::CreateTopicsRequest;
+use ketcd::protocol::error::ErrorCode;
 
 use crate::process::or_skip;
 
@@ -46,4 +49,23 @@ async fn many_topics_get_few_log_lines_and_metrics_only_if_used() {
     change(&node, &["delete", "--yes"], &tenants(0..1_000));
     node.wait_for_line(lines_before, "deleted 1000 topics");
     assert_eq!(node.lines_with(lines_before, "the cluster was changed"), 1, "{}", node.output());
+}
+
+#[tokio::test]
+async fn topics_of_one_request_share_its_timeout_while_etcd_does_not_respond() {
+    let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
+    let data = directory();
+    let node = Broker::on_etcd(data.path(), &etcd.endpoint(), &["node.id=1"]).started();
+    let mut peer = node.peer().await;
+    let topics = tenants(0..2_000).iter().map(|name| new_topic(name, 1, 1, &[])).collect();
+    etcd.freeze();
+
+    let request = CreateTopicsRequest::default().with_topics(topics).with_timeout_ms(1_000);
+    let results = peer.call(&request).await.unwrap().topics;
+
+    assert!(results.iter().all(|topic| topic.error_code == ErrorCode::RequestTimedOut.code()));
+    let messages = results.iter().filter_map(|topic| topic.error_message.as_deref());
+    let not_started =
+        messages.filter(|message| message.contains("before the broker reached this part")).count();
+    assert!(not_started >= 2_000 - CONCURRENT_MAX, "{not_started}");
 }

@@ -82,7 +82,7 @@ pub(super) struct Worker {
 
 impl Worker {
     pub fn new(leader: BrokerId, kind: WorkerKind, shared: Arc<FetcherContext>, inbox: Arc<Inbox>) -> Self {
-        let client_id = format!("broker-{}-fetcher", shared.me);
+        let client_id = crate::peers::fetcher_client_id(shared.me);
         Self {
             leader,
             kind,

@@ -7,8 +7,10 @@
 //!   same time: all its requests are answered, and their latency is printed next to that of the machine's
 //!   loopback (`make hostile`).
 //! - [`large_log`]: normal clients, but more records than memory.
+//! - [`largest_requests`]: the largest request of each API that the broker admits.
 
 mod connections;
 mod floods;
 mod large_log;
+mod largest_requests;
 mod normal_client;

@@ -14,6 +14,10 @@
 //! - **No deadlock** between partially received frames: see [`ketcd_base::types::memory`]. The deadline of a
 //!   frame bounds how long it holds an assured piece, and the time limits of the handler bound its request.
 //! - **Slow frames time out earlier** while other connections wait for memory.
+//!
+//! The broker has a second budget for the work on requests, and [`large_responses`] limits what they return.
+
+pub(super) mod large_responses;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;

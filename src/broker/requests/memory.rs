@@ -1,0 +1,252 @@
+//! The memory that requests take while their handlers work on them (rule X3).
+//!
+//! The server limits the frames that it receives. But two bytes of a frame can name a topic, for which a
+//! handler then needs hundreds of bytes: the decoded element, its result, and an error message. So the broker
+//! estimates that memory from the counts in a request before it decodes it, and the request waits until it
+//! has got that much of a second budget. This budget has the size of `queued.max.request.bytes` too.
+//!
+//! | part | size | for |
+//! |---|---|---|
+//! | fetches | 8/32 | fetches, which may wait minutes for records |
+//! | open | 3/32 | other requests of moderate size, which must not queue behind the largest ones |
+//! | assured | 21/32 | all requests that get nothing of their own part, in the order of their arrival |
+//!
+//! For example, a CreateTopics request with 50,000 names of 6 bytes has a frame of 1 MB, and its estimate is
+//! 21.6 MB. With a budget of 32 MiB, the assured part has 22 MB, so such requests run one after the other.
+//! Meanwhile producers use the open part, and consumers the part for fetches.
+//!
+//! Two kinds of request take nothing of the budget, and so never wait: small ones such as heartbeats, and the
+//! requests of other brokers. A Produce request holds its memory until the followers have fetched, so their
+//! fetches must not wait for that memory.
+
+use std::future::poll_fn;
+use std::sync::Arc;
+use std::time::Duration;
+
+use kafka_protocol::protocol::Request as _;
+use ketcd_base::types::memory::{HeldMemory, MemoryBudget};
+use ketcd_protocol::guard::Checked;
+use ketcd_protocol::messages::fetch_response::FETCH_KEY;
+use ketcd_protocol::messages::produce::PRODUCE_KEY;
+use ketcd_protocol::messages::share_fetch::ShareFetch;
+use tokio::sync::{Mutex, OwnedMutexGuard};
+
+use super::elements::CONCURRENT_MAX;
+
+/// A smaller `queued.max.request.bytes` would refuse requests that real clients send.
+const TOTAL_BYTES_MIN: usize = 32 << 20;
+
+/// The estimate for one element. `tests/integration/hostile/long/largest_requests.rs` checks for each API
+/// that the broker stays within its limit with it.
+const ELEMENT_BYTES: usize = 400;
+
+/// How often a handler copies a string, for example into a key and into an error message.
+const TEXT_COPIES: usize = 2;
+
+/// The estimate for the future of an element that is in progress.
+const FUTURE_BYTES: usize = 4 << 10;
+
+/// A request whose elements and strings take at most this much is small.
+const SMALL_BYTES: usize = 8 << 10;
+
+/// One request gets at most one in this many bytes of the open part, or of the part for fetches.
+const SHARE_OF_ONE: usize = 4;
+
+/// How often a request that queues for the assured part looks whether its own part has room again.
+const RETRY_INTERVAL: Duration = Duration::from_millis(10);
+
+/// How a request uses memory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RequestKind {
+    /// Fetch and ShareFetch may wait a long time.
+    Fetch,
+    /// Produce starts all its appends at once, without a future for each.
+    Produce,
+    Other,
+}
+
+impl RequestKind {
+    #[inline]
+    pub const fn of(api_key: i16) -> Self {
+        match api_key {
+            FETCH_KEY | ShareFetch::KEY => Self::Fetch,
+            PRODUCE_KEY => Self::Produce,
+            _ => Self::Other,
+        }
+    }
+}
+
+/// The memory that one request needs.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Demand {
+    kind: RequestKind,
+    pub bytes: usize,
+}
+
+impl Demand {
+    /// Estimates the memory for a request that the guard has counted. Returns `None` for a small request.
+    #[inline]
+    pub fn of(kind: RequestKind, counted: &Checked) -> Option<Self> {
+        let text_bytes = counted.text_bytes.saturating_mul(TEXT_COPIES);
+        let data_bytes = text_bytes.saturating_add(counted.elements * ELEMENT_BYTES);
+        if data_bytes <= SMALL_BYTES {
+            return None;
+        }
+
+        let futures = if kind == RequestKind::Other { counted.elements.min(CONCURRENT_MAX) } else { 0 };
+        Some(Self { kind, bytes: data_bytes.saturating_add(futures * FUTURE_BYTES) })
+    }
+}
+
+/// The memory that a request has got. Dropping it returns the memory.
+#[derive(Debug)]
+pub struct Reservation {
+    held: HeldMemory,
+    pub bytes: usize,
+}
+
+impl Reservation {
+    /// Whether other requests may have to queue for this memory. Its holder must then not wait for long.
+    pub const fn is_scarce(&self) -> bool {
+        self.held.is_assured()
+    }
+}
+
+/// The budget for the requests of one broker.
+#[derive(Debug)]
+pub struct RequestMemory {
+    fetches: Arc<MemoryBudget>,
+    /// The open and the assured part.
+    others: Arc<MemoryBudget>,
+    large_response: Arc<Mutex<()>>,
+}
+
+impl RequestMemory {
+    pub fn new(queued_max_request_bytes: usize) -> Self {
+        let total_bytes = queued_max_request_bytes.max(TOTAL_BYTES_MIN);
+        let fetch_bytes = total_bytes / 4;
+        let other_bytes = total_bytes - fetch_bytes;
+        Self {
+            fetches: Arc::new(MemoryBudget::new(fetch_bytes, 0)),
+            others: Arc::new(MemoryBudget::new(other_bytes, other_bytes / 8 * 7)),
+            large_response: Arc::default(),
+        }
+    }
+
+    /// The most that one request can get.
+    pub fn largest_bytes(&self) -> usize {
+        self.others.largest_bytes()
+    }
+
+    pub fn used_bytes(&self) -> usize {
+        self.fetches.used_bytes() + self.others.used_bytes()
+    }
+
+    /// How many requests wait for memory.
+    pub fn waiting(&self) -> usize {
+        self.others.waiting()
+    }
+
+    /// Reserves memory in the request's own part, if that has room.
+    pub fn try_reserve(&self, Demand { kind, bytes }: Demand) -> Option<Reservation> {
+        let budget = if kind == RequestKind::Fetch { &self.fetches } else { &self.others };
+        if bytes > budget.open_bytes() / SHARE_OF_ONE {
+            return None;
+        }
+
+        let mut held = HeldMemory::new(Arc::clone(budget));
+        held.try_grow(bytes).then_some(Reservation { held, bytes })
+    }
+
+    /// Waits until the request has its memory, which must be at most [`RequestMemory::largest_bytes`].
+    pub async fn reserve(&self, demand: Demand) -> Reservation {
+        let bytes = demand.bytes;
+        // `held` keeps its place in the queue while the loop looks at the request's own part.
+        let mut held = HeldMemory::new(Arc::clone(&self.others));
+
+        loop {
+            let assured = poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false));
+            if tokio::time::timeout(RETRY_INTERVAL, assured).await.is_ok() {
+                return Reservation { held, bytes };
+            }
+            if let Some(reservation) = self.try_reserve(demand) {
+                return reservation;
+            }
+        }
+    }
+
+    /// Waits for the right to build a response that is larger than the reservation of its request. Only one
+    /// request has that right at a time.
+    pub async fn turn_for_large_response(&self) -> OwnedMutexGuard<()> {
+        Arc::clone(&self.large_response).lock_owned().await
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::pin::pin;
+
+    use futures_util::FutureExt as _;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn demand(kind: RequestKind, elements: usize, name_bytes: usize) -> Option<Demand> {
+        Demand::of(kind, &Checked { trailing_bytes: 0, elements, text_bytes: elements * name_bytes })
+    }
+
+    fn until_full(memory: &RequestMemory, demand: Demand) -> Vec<Reservation> {
+        std::iter::from_fn(|| memory.try_reserve(demand)).collect()
+    }
+
+    #[test]
+    fn request_with_few_elements_needs_no_reservation() {
+        assert_eq!(demand(RequestKind::Other, 10, 100), None);
+    }
+
+    #[test]
+    fn broker_with_512_mib_admits_a_request_with_100_000_long_topic_names() {
+        let memory = RequestMemory::new(512 * MIB / 4);
+
+        assert!(demand(RequestKind::Other, 100_000, 200).unwrap().bytes <= memory.largest_bytes());
+    }
+
+    #[tokio::test]
+    async fn largest_request_and_waiting_fetches_leave_memory_for_producers() {
+        let memory = RequestMemory::new(32 * MIB);
+        let largest = Demand { kind: RequestKind::Other, bytes: memory.largest_bytes() };
+
+        let _largest = memory.reserve(largest).await;
+        let _fetches = until_full(&memory, demand(RequestKind::Fetch, 100, 10).unwrap());
+
+        assert!(memory.try_reserve(demand(RequestKind::Produce, 1_000, 10).unwrap()).is_some());
+    }
+
+    #[tokio::test]
+    async fn fetch_gets_scarce_memory_when_its_own_part_is_full() {
+        let memory = RequestMemory::new(32 * MIB);
+        let fetch = demand(RequestKind::Fetch, 100, 10).unwrap();
+
+        let waiting = until_full(&memory, fetch);
+
+        assert!(!waiting[0].is_scarce());
+        assert!(memory.reserve(fetch).await.is_scarce());
+    }
+
+    #[tokio::test(start_paused = true)]
+    async fn request_that_queues_behind_the_largest_one_starts_when_its_own_part_has_room() {
+        let memory = RequestMemory::new(32 * MIB);
+        let produce = demand(RequestKind::Produce, 1_000, 10).unwrap();
+        let _largest = memory.reserve(Demand { bytes: memory.largest_bytes(), ..produce }).await;
+        let earlier = until_full(&memory, produce);
+
+        let mut later = pin!(memory.reserve(produce));
+        assert!(later.as_mut().now_or_never().is_none());
+        assert_eq!(memory.waiting(), 1);
+
+        drop(earlier);
+        assert!(!later.await.is_scarce());
+        assert_eq!(memory.waiting(), 0);
+    }
+}

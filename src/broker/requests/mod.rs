@@ -1,0 +1,7 @@
+//! The limits that hold for a request of any API, however many topics, partitions or groups it names.
+//!
+//! - [`memory`]: a large request waits until the broker has the memory to handle it.
+//! - [`elements`]: a handler works on a bounded number of elements at once, and all share one deadline.
+
+pub mod elements;
+pub mod memory;

@@ -1,0 +1,82 @@
+//! Limits the memory of large responses between their handlers and the sockets (rule X3).
+//!
+//! A small request can have a response of megabytes, and its client need not read it. The deadline for such
+//! a client is too late if it opens connections faster than they time out. So the server counts each large
+//! response until it is sent. While they exceed the limit, it closes the connection of each further one.
+
+use std::sync::Arc;
+use std::sync::atomic::AtomicUsize;
+
+use ketcd_handlers::{CloseReason, Response};
+
+use crate::usage::UsageGuard;
+
+/// A smaller response usually fits into the buffer of its socket, and so is not kept.
+const LARGE_BYTES: usize = 256 << 10;
+
+/// The large responses of all connections that are not sent yet.
+#[derive(Debug, Clone)]
+pub(crate) struct LargeResponses {
+    used_bytes: Arc<AtomicUsize>,
+    bytes_max: usize,
+}
+
+impl LargeResponses {
+    pub(crate) fn new(bytes_max: usize) -> Self {
+        Self { used_bytes: Arc::default(), bytes_max }
+    }
+
+    /// Counts `response` until it is sent. The response that exceeds the limit is still admitted, so that a
+    /// response of any size can be sent.
+    #[inline]
+    pub(crate) fn admit(&self, mut response: Response) -> Result<Response, CloseReason> {
+        let bytes = response.size_bytes().saturating_sub(response.exempt_bytes);
+        if bytes < LARGE_BYTES {
+            return Ok(response);
+        }
+
+        let mut usage = UsageGuard::new(Arc::clone(&self.used_bytes));
+        let unsent_bytes = usage.sum();
+        if unsent_bytes > self.bytes_max {
+            return Err(CloseReason::ResponsesUnread { bytes, unsent_bytes });
+        }
+
+        usage.set(bytes);
+        response.keep_until_sent(usage);
+        Ok(response)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use bytes::Bytes;
+
+    use super::*;
+
+    const MIB: usize = 1 << 20;
+
+    fn response(bytes: usize) -> Response {
+        Bytes::from(vec![0; bytes]).into()
+    }
+
+    #[test]
+    fn large_response_is_refused_until_earlier_ones_are_sent() {
+        let responses = LargeResponses::new(MIB);
+        let unsent = responses.admit(response(2 * MIB)).unwrap();
+
+        let refusal = CloseReason::ResponsesUnread { bytes: MIB, unsent_bytes: 2 * MIB };
+        assert_eq!(responses.admit(response(MIB)).unwrap_err(), refusal);
+
+        drop(unsent);
+        assert!(responses.admit(response(MIB)).is_ok());
+    }
+
+    #[test]
+    fn small_responses_and_fetched_records_always_pass() {
+        let responses = LargeResponses::new(MIB);
+        let _unsent = responses.admit(response(2 * MIB)).unwrap();
+
+        assert!(responses.admit(response(1_000)).is_ok());
+        assert!(responses.admit(Response { exempt_bytes: MIB, ..response(MIB + 1_000) }).is_ok());
+    }
+}
