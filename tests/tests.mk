@@ -8,7 +8,7 @@ NEW_SEED := export KETCD_SEED=$${KETCD_SEED:-$$RANDOM$$RANDOM}; echo "KETCD_SEED
 .PHONY: broker metadata process clients cluster tiered lint-scripts actionlint deny image-sources apt-locks properties
 .PHONY: fuzz-smoke fuzz steps torture hostile scale browser pictures groups-long applications chaos links
 .PHONY: bank operators seeded instructions sim-transactions sim-tiering sim-bugs kubernetes arm portable
-.PHONY: macos upgrades record-release real-size peers smoke-peers etcd
+.PHONY: kafka-suite macos upgrades record-release real-size peers smoke-peers etcd
 
 # --- The sets of `make test-all`
 
@@ -118,6 +118,12 @@ pictures: build-needs
 # Test groups of real clients with ten times as many kills and rebalances.
 groups-long: build-needs peers
 	KETCD_TEST_LONG=1 $(CARGO) test --locked --test system -- groups::many groups::broker_crashes
+
+# Run Apache Kafka's own tests, JOBS=n (6) classes at once; CLASS='Class Class.method' chooses tests, BROKER=path a program.
+kafka-suite: $(if $(BROKER),,build) etcd
+	@$(SETUP)/kafka-suite.sh
+	@tests/kafka_suite/run.py --broker $(or $(BROKER),$(TARGET_DIR)/release/ketcd) --results $(TARGET_DIR)/kafka-suite \
+		--jobs $(or $(JOBS),6) $(CLASS)
 
 # Test Flink's exactly-once sink and Debezium with PostgreSQL, on three brokers with SASL that are killed in turn.
 applications: build-needs etcd

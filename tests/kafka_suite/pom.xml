@@ -1,0 +1,127 @@
+<?xml version="1.0" encoding="UTF-8"?>
+<!-- Collects jars and builds nothing. tests/setup/kafka-suite.sh sets kafka.version. -->
+<project xmlns="http://maven.apache.org/POM/4.0.0">
+  <modelVersion>4.0.0</modelVersion>
+  <groupId>ketcd</groupId>
+  <artifactId>kafka-suite</artifactId>
+  <version>1</version>
+  <packaging>pom</packaging>
+
+  <dependencies>
+    <!-- Kafka's broker, its clients and the harness of its tests. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-clients</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-test-common-runtime</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-test-common-internal-api</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-test-common-util</artifactId>
+      <version>${kafka.version}</version>
+    </dependency>
+
+    <!-- Kafka's tests. -->
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka_2.13</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-clients</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-server</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-server-common</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-metadata</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-storage</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+    <dependency>
+      <groupId>org.apache.kafka</groupId><artifactId>kafka-group-coordinator</artifactId>
+      <version>${kafka.version}</version><classifier>test</classifier>
+    </dependency>
+
+    <!-- The libraries that the tests use, and Javassist for the adapter. -->
+    <dependency>
+      <groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter</artifactId>
+      <version>5.13.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.junit.platform</groupId><artifactId>junit-platform-launcher</artifactId>
+      <version>1.13.1</version>
+    </dependency>
+    <dependency>
+      <groupId>org.hamcrest</groupId><artifactId>hamcrest</artifactId>
+      <version>3.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.mockito</groupId><artifactId>mockito-core</artifactId>
+      <version>5.20.0</version>
+    </dependency>
+    <dependency>
+      <groupId>org.bouncycastle</groupId><artifactId>bcpkix-jdk18on</artifactId>
+      <version>1.80</version>
+    </dependency>
+    <dependency>
+      <groupId>org.javassist</groupId><artifactId>javassist</artifactId>
+      <version>3.30.2-GA</version>
+    </dependency>
+  </dependencies>
+
+  <profiles>
+    <!-- The tests of the clients, the tools and Streams. Kafka 4.2.0 did not publish all of them. -->
+    <profile>
+      <id>clients-tools-streams</id>
+      <activation><property><name>kafka.version</name><value>!4.2.0</value></property></activation>
+      <dependencies>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId>
+          <version>${kafka.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-streams</artifactId>
+          <version>${kafka.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-streams-test-utils</artifactId>
+          <version>${kafka.version}</version>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-tools</artifactId>
+          <version>${kafka.version}</version><classifier>test</classifier>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-clients-integration-tests</artifactId>
+          <version>${kafka.version}</version><classifier>test</classifier>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-streams</artifactId>
+          <version>${kafka.version}</version><classifier>test</classifier>
+        </dependency>
+        <dependency>
+          <groupId>org.apache.kafka</groupId><artifactId>kafka-streams-integration-tests</artifactId>
+          <version>${kafka.version}</version><classifier>test</classifier>
+        </dependency>
+      </dependencies>
+    </profile>
+  </profiles>
+</project>
