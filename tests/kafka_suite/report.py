@@ -46,7 +46,7 @@ class Report:
 
         unexpected = sum(self.is_unexpected(result) for result in results)
         passed = sum(result.outcome == "passed" for result in results)
-        ran = sum(result.outcome != "skipped" for result in results)
+        ran = sum(result.outcome not in ("skipped", "broken") for result in results)
         verdict = f"FAILED: {unexpected} not expected" if unexpected else "as expected"
         return f"{job.name}: {passed} of {ran} pass, {verdict}"
 

@@ -36,6 +36,8 @@ def command(job: Job, program: Path) -> list[str]:
         str(HERE / "isolated.sh"),
         find_etcd(),
         f"@{HERE.parent}/setup/java.options",
+        # The tests with TLS write new key stores, each with 10,000 rounds of hashing by default.
+        *(f"-Dkeystore.pkcs12.{use}IterationCount=1" for use in ("keyPbe", "certPbe", "mac")),
         f"-Dketcd.program={program}",
         *("-cp", f"{jars}/classes:{jars}/lib/*"),
         *("ketcd.adapter.Run", job.full_name, wanted, left_out_pattern()),

@@ -185,11 +185,15 @@ final class Broker implements StandIn {
             return;
         }
 
-        if (!cluster.isTornDown) {
-            process.destroy();
-            process.onExit().completeOnTimeout(process, PATIENCE.toSeconds(), TimeUnit.SECONDS).join();
+        try {
+            if (!cluster.isTornDown) {
+                process.destroy();
+                process.waitFor(PATIENCE.toSeconds(), TimeUnit.SECONDS);
+            }
+            process.destroyForcibly().waitFor();
+        } catch (InterruptedException testHasTimedOut) {
+            process.destroyForcibly();
         }
-        process.destroyForcibly().onExit().join();
         requests.disconnect();
     }
 }

@@ -1,7 +1,12 @@
 package ketcd.adapter;
 
 import java.lang.reflect.Field;
+import java.security.KeyPair;
+import java.security.KeyPairGenerator;
+import java.security.NoSuchAlgorithmException;
+import java.util.HashMap;
 import java.util.List;
+import java.util.Map;
 import java.util.Set;
 import kafka.server.BrokerServer;
 import kafka.server.ControllerServer;
@@ -10,6 +15,8 @@ import org.apache.kafka.test.TestUtils;
 
 /** The methods that the classes of Kafka call after {@link Patch} has changed them. */
 public final class Hooks {
+    private static final Map<String, KeyPair> KEYS_BY_ALGORITHM = new HashMap<>();
+
     private Hooks() {}
 
     /** Asks the stand-in of an object. An object that Kafka itself has made has none. */
@@ -71,9 +78,18 @@ public final class Hooks {
     public static long uncleanElections() throws Exception {
         long count = 0;
         for (Broker broker : Cluster.allRunningBrokers()) {
-            count += broker.metric("ketcd_replication_elections_total{kind=\"unclean\"}");
+            count += broker.metric("ketcd_replication_elections_total{won=\"unclean\"}");
         }
         return count;
+    }
+
+    public static synchronized KeyPair keyPair(String algorithm) throws NoSuchAlgorithmException {
+        if (!KEYS_BY_ALGORITHM.containsKey(algorithm)) {
+            KeyPairGenerator generator = KeyPairGenerator.getInstance(algorithm);
+            generator.initialize(algorithm.equals("EC") ? 256 : 2048);
+            KEYS_BY_ALGORITHM.put(algorithm, generator.generateKeyPair());
+        }
+        return KEYS_BY_ALGORITHM.get(algorithm);
     }
 
     public static void tearDownBegins() {

@@ -34,13 +34,12 @@ final class Listeners {
     private record Listener(String name, String protocol, int port, int boundPort) {}
 
     private final Collection<String> controllerListeners;
-    private final boolean adapterLogsIn;
     private final Map<String, Integer> ports = new ConcurrentHashMap<>(Map.of(ADAPTER, freePort()));
     private final List<Forwarder> forwarders = new CopyOnWriteArrayList<>();
+    private volatile boolean adapterLogsIn;
 
-    Listeners(Collection<String> controllerListeners, boolean adapterLogsIn) {
+    Listeners(Collection<String> controllerListeners) {
         this.controllerListeners = controllerListeners;
-        this.adapterLogsIn = adapterLogsIn;
     }
 
     static synchronized int freePort() {
@@ -76,7 +75,9 @@ final class Listeners {
     }
 
     /** Replaces the test's settings for listeners with those that ketcd gets. */
-    void rewrite(Map<String, String> settings) throws ClassNotFoundException {
+    void rewrite(Map<String, String> settings, boolean adapterLogsIn) throws ClassNotFoundException {
+        this.adapterLogsIn = adapterLogsIn;
+
         List<Listener> listeners = new ArrayList<>();
         for (String address : settings.get("listeners").split(",")) {
             String name = address.split(":")[0].trim().toUpperCase(Locale.ROOT);

@@ -89,6 +89,9 @@ public final class Patch {
             HOOKS + "formatsWithScramUsers(clusterId, scramArguments);");
         append(clusterTests + "api.ClusterConfig", "clusterTypes", "$_ = " + HOOKS + "oneClusterType($_);");
 
+        // New keys for each certificate would take most of the processor time of a test with TLS.
+        replace("org.apache.kafka.test.TestSslUtils", "generateKeyPair", "return " + HOOKS + "keyPair($1);");
+
         // Any broker of ketcd answers the requests that Kafka's controller answers.
         replace("kafka.server.BaseRequestTest", "controllerSocketServer", "return anySocketServer();");
 

@@ -30,6 +30,8 @@ final class Settings {
         // These plug-ins only watch, so the rest of their test can run.
         "metric.reporters", "kafka.metrics.reporters"));
 
+    private static final String AUTHORIZER = "authorizer.class.name";
+
     /** This authorizer of a test allows everything to the user of that test. */
     private static final String PERMISSIVE_AUTHORIZER =
         "kafka.server.AlterCredentialsTest$TestStandardAuthorizer";
@@ -43,22 +45,17 @@ final class Settings {
     Settings(KafkaConfig config, Cluster cluster) {
         this.config = config;
         this.cluster = cluster;
-
-        boolean needsLogin = hasAuthorizer() || config.originals().containsKey("delegation.token.secret.key");
-        listeners = new Listeners(config.controllerListenerNames(), needsLogin);
+        listeners = new Listeners(config.controllerListenerNames());
     }
 
     boolean hasAuthorizer() {
-        return !authorizer().isEmpty();
-    }
-
-    private String authorizer() {
-        return text(config.originals().getOrDefault("authorizer.class.name", ""));
+        return !settingsOfTheTest().getOrDefault(AUTHORIZER, "").isEmpty();
     }
 
     void write(Path file) throws IOException, ClassNotFoundException {
         Map<String, String> settings = settingsOfTheTest();
-        listeners.rewrite(settings);
+        boolean adapterLogsIn = hasAuthorizer() || settings.containsKey("delegation.token.secret.key");
+        listeners.rewrite(settings, adapterLogsIn);
         addSettingsOfKetcd(settings);
 
         var properties = new Properties();
@@ -97,7 +94,7 @@ final class Settings {
         if (!cluster.scramUsers.isEmpty()) {
             settings.put("scram.initial.users", text(cluster.scramUsers));
         }
-        if (authorizer().equals(PERMISSIVE_AUTHORIZER)) {
+        if (PERMISSIVE_AUTHORIZER.equals(settings.get(AUTHORIZER))) {
             settings.put("allow.everyone.if.no.acl.found", "true");
         }
     }
