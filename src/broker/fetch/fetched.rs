@@ -149,7 +149,15 @@ impl Fetched {
         self.asked.sent.zip(self.offsets()).is_some_and(|((_, sent), (_, now))| now > sent)
     }
 
-    /// Whether the response must be sent immediately, even with fewer than `min_bytes`.
+    /// Whether the partition does not exist, or the client may not read it.
+    pub(super) fn is_unknown_or_denied(&self) -> bool {
+        use ErrorCode::{TopicAuthorizationFailed, UnknownTopicId, UnknownTopicOrPartition};
+
+        let code = self.outcome.as_ref().err().map(|error| error.code);
+        matches!(code, Some(UnknownTopicOrPartition | UnknownTopicId | TopicAuthorizationFailed))
+    }
+
+    /// Whether this result is a reason to respond immediately, even with fewer than `min_bytes`.
     pub(super) fn is_due(&self) -> bool {
         match &self.outcome {
             Ok(data) => match &data.content {

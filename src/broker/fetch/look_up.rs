@@ -12,11 +12,14 @@ use crate::auth::permissions::Permissions;
 use crate::context::BrokerContext;
 use crate::context::partitions::{Topic, TopicTable};
 
-pub(super) fn may_read(permissions: &Permissions, topic: &TopicKey) -> bool {
-    match topic {
-        TopicKey::Name(name) => permissions.topic(Operation::Read, name),
-        TopicKey::Id(id) => permissions.topic_by_id(Operation::Read, *id),
-    }
+/// Checks that the client may read a topic. An id that the image of the permissions lacks stays unknown to
+/// the fetch, so that a topic which appears during its wait is never read without a check of the ACLs.
+pub(super) fn check_read(permissions: &Permissions, topic: &TopicKey) -> Result<(), ErrorCode> {
+    let name = match topic {
+        TopicKey::Name(name) => &**name,
+        TopicKey::Id(id) => permissions.image.topics.get(id).ok_or(ErrorCode::UnknownTopicId)?.name.as_str(),
+    };
+    if permissions.topic(Operation::Read, name) { Ok(()) } else { Err(ErrorCode::TopicAuthorizationFailed) }
 }
 
 #[inline]

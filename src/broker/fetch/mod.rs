@@ -94,8 +94,9 @@ impl FetchParams<'_> {
     }
 }
 
-/// Reads the partitions of a request, and waits if there are fewer than `min_bytes`. Returns early on any
-/// error, as Kafka does. If the next request of the session arrives first, that one reads the rest.
+/// Reads the partitions of a request, and waits if there are fewer than `min_bytes`. As in Kafka, an error
+/// ends the wait, except for a consumer's unknown and denied partitions (`Fetch::waits_despite_errors`). If
+/// the next request of the session arrives first, that one reads the rest.
 ///
 /// Cost: one read for each partition that the request names, and one more for each change while it waits.
 pub async fn fetch(
@@ -112,6 +113,7 @@ pub async fn fetch(
         ready_before: begun + params.max_wait.min(ROLE_TIMEOUT_MAX),
         // A consumer's request without partitions waits for nothing.
         is_over: params.max_wait.is_zero() || (params.follower.is_none() && request.is_empty()),
+        tolerated_errors: 0,
     };
 
     match request {
@@ -139,6 +141,8 @@ struct Fetch<'a> {
     ready_before: Instant,
     /// It must not wait any more.
     is_over: bool,
+    /// The number of partitions that were unknown or denied when the wait began.
+    tolerated_errors: usize,
 }
 
 impl Fetch<'_> {
@@ -158,7 +162,7 @@ impl Fetch<'_> {
         loop {
             let watching = if self.is_over { Watching::None } else { Watching::UntilEnough(&watch) };
             let total_bytes = self.reader().read_all(&mut fetched, watching).await;
-            if self.is_complete(&fetched, total_bytes) {
+            if self.is_complete(None, &fetched, total_bytes) {
                 return fetched;
             }
 
@@ -198,7 +202,7 @@ impl Fetch<'_> {
 
     /// Returns whether `fetched` is the response, and marks the partitions that the session must read again.
     fn complete_in_session(
-        &self,
+        &mut self,
         session: &SessionFetch,
         watch: &FetchWaiter,
         fetched: &[Fetched],
@@ -210,7 +214,7 @@ impl Fetch<'_> {
         let with_content = fetched.iter().filter(|one| !one.is_left_out() && !one.is_idle());
         watch.mark_all(left_out.chain(with_content).map(|one| &one.asked.key));
 
-        let is_complete = self.is_complete(fetched, total_bytes);
+        let is_complete = self.is_complete(Some(session), fetched, total_bytes);
         let sent = fetched.iter().map(|one| (&one.asked.key, one.offsets(), one.resume_at()));
         if (is_complete || self.are_too_many_unanswered(fetched)) && session.note_sent(sent) {
             return true;
@@ -226,11 +230,39 @@ impl Fetch<'_> {
         Reader::new(self.fetches, self.params, self.ready_before)
     }
 
-    fn is_complete(&self, fetched: &[Fetched], total_bytes: usize) -> bool {
+    fn is_complete(
+        &mut self,
+        session: Option<&SessionFetch>,
+        fetched: &[Fetched],
+        total_bytes: usize,
+    ) -> bool {
         total_bytes >= self.params.min_bytes()
             || self.is_over
-            || fetched.iter().any(Fetched::is_due)
+            || (fetched.iter().any(Fetched::is_due) && !self.waits_despite_errors(session, fetched))
             || self.follower_awaits_offsets(fetched)
+    }
+
+    /// Whether a consumer waits for its other partitions, although some are unknown or denied. Such errors
+    /// can last, and some clients repeat the fetch without a pause.
+    ///
+    /// As in Kafka, the fetch ends if it has no other partition, or if a partition is deleted during the
+    /// wait.
+    #[cold]
+    fn waits_despite_errors(&mut self, session: Option<&SessionFetch>, fetched: &[Fetched]) -> bool {
+        let has_other_reason = fetched.iter().any(|one| one.is_due() && !one.is_unknown_or_denied());
+        if has_other_reason || self.params.follower.is_some() {
+            return false;
+        }
+
+        // Each read of a session has all partitions with errors, but may lack the idle ones.
+        let errors = fetched.iter().filter(|one| one.is_unknown_or_denied()).count();
+        let partitions = session.map_or(fetched.len(), |current| current.session().partitions().len());
+
+        let has_waited = self.timer.is_some();
+        if !has_waited {
+            self.tolerated_errors = errors;
+        }
+        errors < partitions && errors <= self.tolerated_errors
     }
 
     /// Whether a follower needs new offsets immediately: DeleteRecords waits for its log start, and its

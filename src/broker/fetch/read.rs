@@ -24,7 +24,7 @@ use tokio::time::Instant;
 
 use super::cold::{DiskWait, FetchRotation, rotated_places};
 use super::fetched::{Content, FetchError, Fetched, PartitionData, Records};
-use super::look_up::{may_read, topic_in, why_missing};
+use super::look_up::{check_read, topic_in, why_missing};
 use super::session::FetchPartition;
 use super::{FetchParams, Fetches};
 use crate::context::partitions::{Topic, TopicTable};
@@ -135,12 +135,10 @@ impl<'a> Reader<'a> {
     async fn read_in_order(&mut self, topics: &TopicTable, fetched: &mut [Fetched], watching: Watching<'_>) {
         for partitions in fetched.chunk_by_mut(Fetched::has_topic_of) {
             let Some(first) = partitions.iter().find(|one| one.is_outdated) else { continue };
-            if self
-                .params
-                .permissions
-                .is_some_and(|permissions| !may_read(permissions, &first.asked.key.topic))
+            if let Some(permissions) = self.params.permissions
+                && let Err(code) = check_read(permissions, &first.asked.key.topic)
             {
-                partitions.iter_mut().for_each(|one| one.fail(ErrorCode::TopicAuthorizationFailed.into()));
+                partitions.iter_mut().for_each(|one| one.fail(code.into()));
                 continue;
             }
 

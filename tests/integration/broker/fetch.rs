@@ -24,6 +24,11 @@ fn only(response: &FetchResponse) -> &PartitionData {
     &response.responses[0].partitions[0]
 }
 
+fn codes(response: &FetchResponse) -> Vec<i16> {
+    let partitions = response.responses.iter().flat_map(|topic| &topic.partitions);
+    partitions.map(|partition| partition.error_code).collect()
+}
+
 fn by_id(mut request: FetchRequest, id: Uuid) -> FetchRequest {
     request.topics[0].topic = Default::default();
     request.topics[0].topic_id = id;
@@ -145,11 +150,71 @@ async fn waiting_fetch_returns_the_partition_that_has_changed_and_the_offsets_of
 #[tokio::test]
 async fn fetch_returns_errors_without_waiting() {
     let mut peer = peer().await;
-    let topic = topic(&mut peer, "error").await;
-    let partitions = vec![fetch_partition(0, 0), fetch_partition(5, 0)];
+    let topic = topic_with(&mut peer, "error", 2, &[]).await;
+    let partitions = vec![fetch_partition(0, 0), fetch_partition(1, 9), fetch_partition(5, 0)];
     let request = fetch_request(&topic.name, partitions).with_max_wait_ms(LONG_MS);
+
     let response = peer.call_at(&request, 12).await.unwrap();
-    assert_eq!(response.responses[0].partitions[1].error_code, UNKNOWN_TOPIC_OR_PARTITION);
+    assert_eq!(codes(&response), [0, OFFSET_OUT_OF_RANGE, UNKNOWN_TOPIC_OR_PARTITION]);
+}
+
+#[tokio::test]
+async fn fetch_with_unknown_partitions_waits_for_the_records_of_the_others() {
+    let mut peer = peer().await;
+    for (version, unknown_topic) in [(12, UNKNOWN_TOPIC_OR_PARTITION), (13, UNKNOWN_TOPIC_ID)] {
+        let topic = topic(&mut peer, "beside-unknown").await;
+        let mut request = fetch_request(&topic.name, vec![fetch_partition(5, 0), fetch_partition(0, 0)]);
+        request.topics[0].topic_id = topic.id;
+        request.topics.extend(fetch_request("no-such-topic", vec![fetch_partition(0, 0)]).topics);
+        request.topics[1].topic_id = Uuid::from_u128(4242);
+
+        let waiting = WaitingFetch::start_at(shared(), request, version).await;
+        produce_values(&mut peer, &topic.name, 0, &["late"]).await;
+
+        let response = waiting.response().await;
+        assert_eq!(codes(&response), [UNKNOWN_TOPIC_OR_PARTITION, 0, unknown_topic], "v{version}");
+        assert_eq!(values_of(response.responses[0].partitions[1].records.as_ref()), ["late"], "v{version}");
+    }
+}
+
+#[tokio::test]
+async fn fetch_with_an_unknown_partition_returns_its_error_after_max_wait() {
+    let mut peer = peer().await;
+    let topic = topic(&mut peer, "waits").await;
+    let request = fetch_request(&topic.name, vec![fetch_partition(0, 0), fetch_partition(5, 0)]);
+
+    let start = Instant::now();
+    let response = peer.call_at(&request.with_max_wait_ms(300), 12).await.unwrap();
+    assert_eq!(codes(&response), [0, UNKNOWN_TOPIC_OR_PARTITION]);
+    assert!(start.elapsed() >= Duration::from_millis(290));
+}
+
+#[tokio::test]
+async fn fetch_of_only_unknown_partitions_does_not_wait() {
+    let request = fetch_request("no-such-topic", vec![fetch_partition(0, 0), fetch_partition(1, 0)]);
+
+    // The epoch -1 asks for no session, and 0 opens one.
+    for epoch in [-1, 0] {
+        let request = request.clone().with_session_epoch(epoch).with_max_wait_ms(LONG_MS);
+        let response = peer().await.call_at(&request, 12).await.unwrap();
+        assert_eq!(codes(&response), [UNKNOWN_TOPIC_OR_PARTITION; 2], "epoch {epoch}");
+    }
+}
+
+#[tokio::test]
+async fn deletion_of_a_topic_ends_a_fetch_that_also_waits_for_another() {
+    let mut peer = peer().await;
+    let idle = topic(&mut peer, "idle").await;
+    let deleted = topic(&mut peer, "deleted").await;
+    let mut request = fetch_request(&idle.name, vec![fetch_partition(0, 0), fetch_partition(5, 0)]);
+    request.topics.extend(fetch_request(&deleted.name, vec![fetch_partition(0, 0)]).topics);
+    let waiting = WaitingFetch::start(shared(), request).await;
+
+    let deletion = DeleteTopicsRequest::default().with_topic_names(vec![named(&deleted.name)]);
+    peer.call_at(&deletion.with_timeout_ms(LONG_MS), 5).await.unwrap();
+
+    let code = codes(&waiting.response().await)[2];
+    assert!([UNKNOWN_TOPIC_OR_PARTITION, NOT_LEADER_OR_FOLLOWER].contains(&code), "{code}");
 }
 
 #[tokio::test]

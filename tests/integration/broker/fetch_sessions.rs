@@ -91,6 +91,22 @@ async fn incremental_fetch_waits_for_all_partitions_of_its_session() {
 }
 
 #[tokio::test]
+async fn session_with_an_unknown_partition_waits_for_its_idle_ones_and_repeats_the_error() {
+    let mut peer = peer().await;
+    let topic = topic_with(&mut peer, "beside-unknown", 3, &[]).await;
+    let id = begin(&mut peer, &topic).await;
+    let added = peer.call_at(&in_session(&topic.name, vec![fetch_partition(5, 0)], id, 1), 12).await.unwrap();
+    assert_eq!(fetched(&added), [(5, vec![])]);
+
+    let waiting = WaitingFetch::start(shared(), in_session(&topic.name, vec![], id, 2)).await;
+    produce_values(&mut peer, &topic.name, 2, &["late"]).await;
+
+    let mut partitions = fetched(&waiting.response().await);
+    partitions.sort();
+    assert_eq!(partitions, [(2, vec!["late".to_owned()]), (5, vec![])]);
+}
+
+#[tokio::test]
 async fn invalid_session_requests_get_their_error_codes() {
     let mut peer = peer().await;
     let topic = topic_with(&mut peer, "errors", 3, &[]).await;

@@ -16,6 +16,7 @@ const VERSION: i16 = 12;
 /// So it has read the fetch when it has appended a record that was sent after it.
 pub struct WaitingFetch {
     socket: TcpStream,
+    version: i16,
     /// The topic for these records, and another connection that sees them.
     topic: String,
     observer: BrokerConn,
@@ -25,12 +26,17 @@ impl WaitingFetch {
     /// Sends `request` with a `max_wait_ms` that does not end during the test, and returns when the broker
     /// has read it.
     pub async fn start(address: &str, request: FetchRequest) -> Self {
+        Self::start_at(address, request, VERSION).await
+    }
+
+    /// Does what [`WaitingFetch::start`] does, with the given version of Fetch.
+    pub async fn start_at(address: &str, request: FetchRequest, version: i16) -> Self {
         let mut observer = connect(address).await;
         let topic = topic(&mut observer, "after-fetch").await.name;
         let mut socket = wire::open(address).await;
-        let frame = encode_frame(&request.with_max_wait_ms(LONG_MS), VERSION, 1, "tests").unwrap();
+        let frame = encode_frame(&request.with_max_wait_ms(LONG_MS), version, 1, "tests").unwrap();
         socket.write_all(&frame).await.unwrap();
-        let mut waiting = Self { socket, topic, observer };
+        let mut waiting = Self { socket, version, topic, observer };
         waiting.assert_waits().await;
         waiting
     }
@@ -47,6 +53,6 @@ impl WaitingFetch {
 
     pub async fn response(mut self) -> FetchResponse {
         let frame = wire::receive(&mut self.socket).await.answer();
-        decode_frame::<FetchRequest>(&self.observer.address().into(), &frame, VERSION, 1).unwrap()
+        decode_frame::<FetchRequest>(&self.observer.address().into(), &frame, self.version, 1).unwrap()
     }
 }
