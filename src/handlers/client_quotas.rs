@@ -1,6 +1,6 @@
 //! AlterClientQuotas (key 49) and DescribeClientQuotas (key 48), both v0-1 (KIP-546).
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::net::IpAddr;
 
 use futures_util::future::join_all;
@@ -19,6 +19,7 @@ use kafka_protocol::messages::{
 use ketcd_base::types::MaybeFuture;
 use ketcd_base::types::quota::{Quota, QuotaEntity, QuotaName};
 use ketcd_broker::errors::ApiError;
+use ketcd_protocol::error::ErrorCode;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
@@ -106,8 +107,8 @@ impl Api for DescribeClientQuotasRequest {
         let response = DescribeClientQuotasResponse::default().with_error_message(None);
         let components = &self.components;
         let strict = self.strict;
-        let denied = access.cluster(Operation::DescribeConfigs).err().map(ApiError::from);
-        if let Some(error) = denied.or_else(|| components.iter().find_map(invalid)) {
+        let allowed = access.cluster(Operation::DescribeConfigs).map_err(ApiError::from);
+        if let Err(error) = allowed.and_then(|()| check_filter(components)) {
             let response = response.with_entries(None).with_error_message(error.text());
             return MaybeFuture::Ready(response.with_error_code(error.code.code()));
         }
@@ -118,15 +119,39 @@ impl Api for DescribeClientQuotasRequest {
     }
 }
 
-fn invalid(component: &ComponentData) -> Option<ApiError> {
+/// Checks that the components of a filter can select an entity.
+fn check_filter(components: &[ComponentData]) -> Result<(), ApiError> {
+    let mut kinds = BTreeSet::new();
+    for component in components {
+        check_component(component)?;
+        let kind = component.entity_type.as_str();
+        if !kinds.insert(kind) {
+            return Err(ApiError::invalid(format!("the filter has more than one {kind}")));
+        }
+    }
+
+    if kinds.contains(QuotaEntity::IP) && kinds.len() > 1 {
+        return Err(ApiError::invalid("a filter cannot combine an ip with a user or a client-id"));
+    }
+    Ok(())
+}
+
+fn check_component(component: &ComponentData) -> Result<(), ApiError> {
     let kind = component.entity_type.as_str();
-    let is_known = [QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&kind);
+    if kind.is_empty() {
+        return Err(ApiError::invalid("a component of the filter has no entity type"));
+    }
+    if ![QuotaEntity::USER, QuotaEntity::CLIENT_ID, QuotaEntity::IP].contains(&kind) {
+        let message = format!("{kind} is not one of user, client-id and ip");
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, message));
+    }
+
     let is_valid = match component.match_type {
         EXACT => component._match.is_some(),
         DEFAULT | ANY => component._match.is_none(),
         _ => false,
     };
-    (!is_known || !is_valid).then(|| ApiError::invalid(format!("the filter for {kind} is invalid")))
+    if is_valid { Ok(()) } else { Err(ApiError::invalid(format!("the filter for {kind} is invalid"))) }
 }
 
 /// Whether an entity has a part for each component, and with `strict` no others.

@@ -5,6 +5,8 @@
 //!   -3 offset of the largest timestamp (v7+, KIP-734), -4 earliest local (v8+).
 //! - -5 the last offset in the bucket (v9+), -6 the one after it (v11+); -1 if the bucket has no record.
 //! - v4+ leader epochs are checked.
+//! - With the replica id -2, which Kafka reserves for debugging, a follower answers too, and the latest
+//!   offset is the end of the log.
 
 use std::sync::Arc;
 use std::time::Duration;
@@ -36,6 +38,7 @@ const EARLIEST_LOCAL: i64 = -4;
 const LATEST_TIERED: i64 = -5;
 const EARLIEST_PENDING_UPLOAD: i64 = -6;
 const READ_COMMITTED: i8 = 1;
+const DEBUGGING_REPLICA: i32 = -2;
 
 impl AsyncApi for ListOffsetsRequest {
     const VERSIONS: Versions = 1..=11;
@@ -71,7 +74,15 @@ async fn look_up(
     request: &ListOffsetsRequest,
 ) -> Result<ListedOffset, ApiError> {
     let partition = broker.cx.replica(topic, asked.index)?;
-    let epoch = partition.check_leader(leader_epoch(asked.current_leader_epoch))?;
+    let known_epoch = leader_epoch(asked.current_leader_epoch);
+    let is_debugging = request.replica_id == DEBUGGING_REPLICA;
+    let epoch = if is_debugging {
+        partition.check_source(known_epoch)?;
+        partition.role().epoch()
+    } else {
+        partition.check_leader(known_epoch)?
+    };
+
     let begun = partition.ready_before(tokio::time::Instant::now() + ROLE_TIMEOUT).await;
     begun.map_err(|error| {
         // librdkafka retries a ListOffsets request only after this error code.
@@ -80,13 +91,15 @@ async fn look_up(
         if is_early { ApiError { code: ErrorCode::LeaderNotAvailable, ..cause } } else { cause }
     })?;
     let log = partition.log();
-    let end = if request.isolation_level == READ_COMMITTED {
+    let end = if is_debugging {
+        log.log_end_offset()
+    } else if request.isolation_level == READ_COMMITTED {
         log.last_stable_offset()
     } else {
         log.high_watermark()
     };
     // A later response could return a lower offset (rule C2, KIP-207).
-    let is_early = partition.latest().is_none();
+    let is_early = !is_debugging && partition.latest().is_none();
     let found = match asked.timestamp {
         LATEST if is_early => None,
         LATEST => Some(listed(-1, end, Some(epoch))),

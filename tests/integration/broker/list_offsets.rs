@@ -12,7 +12,8 @@ use ketcd::protocol::records::BatchBuilder;
 use ketcd::protocol::records::compression::Codec;
 
 use crate::broker::delete_records::delete;
-use crate::broker::fixture::{peer, topic, topic_with};
+use crate::broker::fixture::{is_served, peer, topic, topic_with};
+use crate::broker::replicas::{ThreeBrokers, create};
 
 const LATEST: i64 = -1;
 const EARLIEST: i64 = -2;
@@ -192,4 +193,27 @@ async fn offsets_are_found_by_log_append_time() {
     let last = times[4];
     assert_eq!(list_offset(&mut peer, &topic.name, 0, last + 1).await, (0, -1, -1, -1));
     assert_eq!(list_offset(&mut peer, &topic.name, 0, MAX_TIMESTAMP).await, (0, last, 8, 0));
+}
+
+#[tokio::test]
+async fn follower_answers_only_the_replica_id_for_debugging() {
+    let trio = ThreeBrokers::start().await;
+    let mut leader = trio.peer(0).await;
+    let (topic, _) = create(&mut leader, &[&[0, 1]]).await;
+    is_served(&mut leader, &topic, 0).await;
+    produce_values(&mut leader, &topic, 0, &["a", "b"]).await;
+
+    let refused = (ErrorCode::NotLeaderOrFollower, -1);
+    for (broker, replica_id, expected) in
+        [(1, -2, (ErrorCode::None, 2)), (1, -1, refused), (1, 0, refused), (2, -2, refused)]
+    {
+        let mut peer = trio.peer(broker).await;
+        let request = ListOffsetsRequest { replica_id, ..one(&topic, LATEST, -1) };
+        eventually(&format!("broker {broker} answers {replica_id} with {expected:?}"), async || {
+            let found = peer.call(&request).await.unwrap().topics[0].partitions[0];
+            (found.error, found.offset) == expected
+        })
+        .await;
+    }
+    trio.stop().await;
 }

@@ -7,11 +7,12 @@ use harness::{TIMEOUT, eventually};
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::alter_client_quotas_request::{EntityData, EntryData, OpData};
 use ketcd::client::messages::create_topics_request::CreatableTopic;
+use ketcd::client::messages::describe_client_quotas_request::ComponentData;
 use ketcd::client::messages::{
     AlterClientQuotasRequest, CreateTopicsRequest, DescribeClientQuotasRequest, MetadataRequest,
 };
 
-use crate::broker::fixture::{LONG_MS, OwnBroker, topic};
+use crate::broker::fixture::{LONG_MS, OwnBroker, peer, topic};
 use crate::broker::{share, wire};
 
 const WINDOWS: [&str; 4] = [
@@ -22,6 +23,7 @@ const WINDOWS: [&str; 4] = [
     "controller.quota.window.size.seconds=600",
 ];
 const THROTTLING_QUOTA_EXCEEDED: i16 = 89;
+const UNSUPPORTED_VERSION: i16 = 35;
 const INVALID_REQUEST: i16 = 42;
 
 async fn connect(broker: &OwnBroker, client_id: &str) -> BrokerConn {
@@ -164,4 +166,24 @@ async fn invalid_quotas_are_refused() {
         assert_eq!(set(&mut peer, entity, key, value).await, INVALID_REQUEST, "{entity:?} {key}={value}");
     }
     broker.stop().await;
+}
+
+#[tokio::test]
+async fn filters_that_no_entity_can_match_are_refused() {
+    const ANY_NAME: i8 = 2;
+    let mut peer = peer().await;
+
+    for (kinds, code) in [
+        (["user", "client-id"], 0),
+        (["user", "group"], UNSUPPORTED_VERSION),
+        (["user", ""], INVALID_REQUEST),
+        (["user", "user"], INVALID_REQUEST),
+        (["ip", "user"], INVALID_REQUEST),
+        (["client-id", "ip"], INVALID_REQUEST),
+    ] {
+        let any = ComponentData::default().with_match_type(ANY_NAME).with_match(None);
+        let components = kinds.map(|kind| any.clone().with_entity_type(text(kind)));
+        let request = DescribeClientQuotasRequest::default().with_components(components.into());
+        assert_eq!(peer.call(&request).await.unwrap().error_code, code, "{kinds:?}");
+    }
 }
