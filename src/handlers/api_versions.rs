@@ -5,6 +5,7 @@
 //!   level of 0 are only listed from v4 on: older clients cannot read them (KAFKA-17011).
 //! - v5 names the cluster and the broker that the client means to reach; another one answers
 //!   REBOOTSTRAP_REQUIRED (KIP-1242).
+//! - Between SaslHandshake and the end of the login, the answer is ILLEGAL_SASL_STATE.
 //! - An unknown version gets a v0 body with UNSUPPORTED_VERSION and the versions of ApiVersions (KIP-511);
 //!   responses always have header v0.
 
@@ -40,6 +41,9 @@ fn is_librdkafka(request: &ApiVersions) -> bool {
 }
 
 fn check(context: &RequestContext, request: &ApiVersions) -> Result<(), ErrorCode> {
+    if context.connection.login.is_in_first_exchange() {
+        return Err(ErrorCode::IllegalSaslState);
+    }
     if context.version >= 3
         && !(is_software_word(&request.software_name) && is_software_word(&request.software_version))
     {

@@ -166,6 +166,10 @@ impl AsyncApi for ExpireDelegationTokenRequest {
         let response = ExpireDelegationTokenResponse::default();
         match context.extend_token(&self.hmac, self.expiry_time_period_ms.max(0)).await {
             Ok(expires_ms) => response.with_expiry_timestamp_ms(expires_ms),
+            // Kafka never refuses to end a token because it has expired, so clients do not expect that error.
+            Err(ErrorCode::DelegationTokenExpired) if self.expiry_time_period_ms < 0 => {
+                response.with_error_code(ErrorCode::DelegationTokenNotFound.code())
+            }
             Err(code) => response.with_error_code(code.code()),
         }
     }
@@ -185,11 +189,9 @@ impl Api for DescribeDelegationTokenRequest {
 
 /// Whether the client may describe the token. Each may describe its own.
 fn sees(permissions: &Permissions, token: &DelegationToken) -> bool {
-    let user = permissions.principal().name();
-    let uses =
-        token.owner == *user || token.requester == *user || token.renewers.iter().any(|one| one == user);
     let owner = || Principal::user(&token.owner);
-    uses || permissions.allows(Operation::Describe, ResourceType::DelegationToken, &token.id)
+    token.involves(permissions.principal().name())
+        || permissions.allows(Operation::Describe, ResourceType::DelegationToken, &token.id)
         || permissions.allows(Operation::DescribeTokens, ResourceType::User, owner().as_str())
 }
 
@@ -201,9 +203,14 @@ fn tokens(
     let (_, key) = context.token_user()?;
     // Kafka's tool asks for all tokens with an empty list.
     let owners = request.owners.as_deref().filter(|owners| !owners.is_empty());
+    // As in Kafka, the "owners" of the request also find the tokens that they have requested or may renew.
     let is_asked = |token: &DelegationToken| {
-        owners.is_none_or(|owners| owners.iter().any(|owner| *owner.principal_name == *token.owner))
+        owners.is_none_or(|owners| {
+            let mut users = owners.iter().filter(|owner| owner.principal_type.as_str() == USER);
+            users.any(|user| token.involves(&user.principal_name))
+        })
     };
+
     let now_ms = context.broker.cx.clock.now_ms();
     let tokens = context.broker.auth.tokens().into_iter();
     let tokens = tokens.filter(|token| token.expires_ms > now_ms && is_asked(token));

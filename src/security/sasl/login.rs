@@ -136,6 +136,11 @@ impl Login {
         Ok(())
     }
 
+    /// Whether the client has chosen a mechanism, but has not completed its first authentication.
+    pub fn is_in_first_exchange(&self) -> bool {
+        !self.is_authenticated() && matches!(*self.exchange.lock(), Exchange::Open(_))
+    }
+
     /// Takes the open exchange, so that the caller can handle the client's next message. Fails if no exchange
     /// is open.
     pub fn take_exchange(&self) -> Result<ServerExchange, IllegalSaslState> {

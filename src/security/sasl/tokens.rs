@@ -51,6 +51,11 @@ impl DelegationToken {
         self.owner == user || self.renewers.iter().any(|renewer| renewer == user)
     }
 
+    /// Whether a user owns the token, has requested it, or may renew it.
+    pub fn involves(&self, user: &str) -> bool {
+        self.requester == user || self.is_managed_by(user)
+    }
+
     /// The values in etcd.
     pub fn to_entries(&self) -> BTreeMap<String, String> {
         let times = [("issued", self.issued_ms), ("expires", self.expires_ms), ("ends", self.ends_ms)];

@@ -9,16 +9,19 @@ use harness::client::{batch, fetch_partition, fetch_request, named, now_ms, prod
 use harness::{TIMEOUT, eventually};
 use ketcd::client::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
 use ketcd::client::messages::create_acls_request::AclCreation;
+use ketcd::client::messages::create_delegation_token_request::CreatableRenewers;
 use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
 use ketcd::client::messages::delete_topics_request::DeleteTopicState;
+use ketcd::client::messages::describe_delegation_token_request::DescribeDelegationTokenOwner;
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use ketcd::client::messages::{
     AddPartitionsToTxnRequest, AlterPartitionReassignmentsRequest, AlterUserScramCredentialsRequest,
     ApiVersionsRequest, BrokerId, ConsumerGroupHeartbeatRequest, CreateAclsRequest,
-    CreateDelegationTokenRequest, CreateTopicsRequest, DeleteTopicsRequest, GroupId, LeaveGroupRequest,
-    MetadataRequest, OffsetDeleteRequest, OffsetFetchRequest as FetchOffsets, RenewDelegationTokenRequest,
-    SaslAuthenticateRequest, SaslHandshakeRequest,
+    CreateDelegationTokenRequest, CreateTopicsRequest, DeleteTopicsRequest, DescribeDelegationTokenRequest,
+    ExpireDelegationTokenRequest, GroupId, LeaveGroupRequest, MetadataRequest, OffsetDeleteRequest,
+    OffsetFetchRequest as FetchOffsets, RenewDelegationTokenRequest, SaslAuthenticateRequest,
+    SaslHandshakeRequest,
 };
 use ketcd::client::{BrokerConn, ClientError, encode_frame};
 use ketcd::handlers::REGISTRY;
@@ -39,6 +42,9 @@ use crate::broker::registry::{body, error_code};
 use crate::broker::sample::{self, Subject};
 use crate::broker::wire;
 
+const DENY: i8 = 2;
+const ALLOW: i8 = 3;
+
 const UNKNOWN_TOPIC_ID: i16 = 100;
 const TOPIC_AUTHORIZATION_FAILED: i16 = 29;
 const UNSUPPORTED_SASL_MECHANISM: i16 = 33;
@@ -54,14 +60,14 @@ const REFUSED: [i16; 4] = [
 ];
 
 /// A broker with the listeners PLAINTEXT, SSL, SASL_PLAINTEXT and SASL_SSL, where only `admin` has rights.
-struct SecureBroker {
-    broker: OwnBroker,
+pub struct SecureBroker {
+    pub broker: OwnBroker,
     folder: tempfile::TempDir,
     authority: Authority,
 }
 
 impl SecureBroker {
-    async fn start(more: &[&str]) -> Self {
+    pub async fn start(more: &[&str]) -> Self {
         let folder = harness::directory();
         let authority = Authority::new(folder.path(), "ca");
         let identity = format!("ssl.keystore.location={}", authority.identity("broker").display());
@@ -85,7 +91,7 @@ impl SecureBroker {
         Self { broker, folder, authority }
     }
 
-    fn address(&self, listener: &str) -> String {
+    pub fn address(&self, listener: &str) -> String {
         let listeners = self.broker.node().listeners();
         listeners.iter().find(|bound| *bound.name == *listener).unwrap().address.to_string()
     }
@@ -119,13 +125,21 @@ impl SecureBroker {
         BrokerConn::connect_as(&security, &self.address(listener), "tests", TIMEOUT).await
     }
 
-    async fn admin(&self) -> BrokerConn {
+    pub async fn admin(&self) -> BrokerConn {
         let admin = (Mechanism::Scram(Hash::Sha512), "admin", "secret");
         self.connect("SASL_SSL", Some(admin)).await.unwrap()
     }
 
     /// Allows `operation` on a resource.
-    async fn allow(&self, user: &str, operation: i8, resource_type: i8, name: &str) {
+    pub async fn allow(&self, user: &str, operation: i8, resource_type: i8, name: &str) {
+        self.add_acl(ALLOW, user, operation, resource_type, name).await;
+    }
+
+    pub async fn deny(&self, user: &str, operation: i8, resource_type: i8, name: &str) {
+        self.add_acl(DENY, user, operation, resource_type, name).await;
+    }
+
+    async fn add_acl(&self, permission: i8, user: &str, operation: i8, resource_type: i8, name: &str) {
         let creation = AclCreation::default()
             .with_resource_type(resource_type)
             .with_resource_name(text(name))
@@ -133,7 +147,7 @@ impl SecureBroker {
             .with_principal(text(&format!("User:{user}")))
             .with_host(text("*"))
             .with_operation(operation)
-            .with_permission_type(3);
+            .with_permission_type(permission);
         let request = CreateAclsRequest::default().with_creations(vec![creation]);
         let response = self.admin().await.call(&request).await.unwrap();
         assert_eq!(response.results[0].error_code, 0, "{response:?}");
@@ -347,6 +361,62 @@ async fn renewed_token_is_valid_for_the_configured_period_at_most() {
         assert_eq!(renewed.error_code, 0, "{period_ms}");
         assert!((before_ms..=now_ms()).contains(&valid_from_ms), "{period_ms}: {valid_from_ms}");
     }
+    secured.broker.stop().await;
+}
+
+#[tokio::test]
+async fn token_is_found_under_the_name_of_its_owner_its_requester_and_its_renewer() {
+    let secured = SecureBroker::start(&["delegation.token.secret.key=key"]).await;
+    let mut admin = secured.admin().await;
+    let renewer = CreatableRenewers::default().with_principal_type(text("User"));
+    let request = CreateDelegationTokenRequest::default()
+        .with_owner_principal_type(Some(text("User")))
+        .with_owner_principal_name(Some(text("ann")))
+        .with_renewers(vec![renewer.with_principal_name(text("bob"))]);
+    assert_eq!(admin.call(&request).await.unwrap().error_code, 0);
+
+    for (kind, name, count) in [
+        ("User", "ann", 1),
+        ("User", "admin", 1),
+        ("User", "bob", 1),
+        ("User", "carl", 0),
+        ("Group", "ann", 0),
+    ] {
+        let owner = DescribeDelegationTokenOwner::default().with_principal_type(text(kind));
+        let owners = Some(vec![owner.with_principal_name(text(name))]);
+        let found = admin.call(&DescribeDelegationTokenRequest::default().with_owners(owners)).await.unwrap();
+        assert_eq!((found.error_code, found.tokens.len()), (0, count), "{kind}:{name}");
+    }
+    secured.broker.stop().await;
+}
+
+#[tokio::test]
+async fn expired_token_is_not_found_by_a_request_to_end_it() {
+    let secured = SecureBroker::start(&["delegation.token.secret.key=key"]).await;
+    let mut admin = secured.admin().await;
+    let token = admin.call(&CreateDelegationTokenRequest::default().with_max_lifetime_ms(1)).await.unwrap();
+    let renew = RenewDelegationTokenRequest::default().with_hmac(token.hmac.clone());
+    eventually("the token has expired", async || {
+        admin.call(&renew).await.unwrap().error_code == ErrorCode::DelegationTokenExpired.code()
+    })
+    .await;
+
+    let end = ExpireDelegationTokenRequest::default().with_hmac(token.hmac).with_expiry_time_period_ms(-1);
+    assert_eq!(admin.call(&end).await.unwrap().error_code, ErrorCode::DelegationTokenNotFound.code());
+    secured.broker.stop().await;
+}
+
+#[tokio::test]
+async fn api_versions_is_refused_between_the_handshake_and_the_login() {
+    let secured = SecureBroker::start(&[]).await;
+    let mut peer = secured.connect("SASL_PLAINTEXT", None).await.unwrap();
+    let handshake = SaslHandshakeRequest::default().with_mechanism(text("PLAIN"));
+    assert_eq!(peer.call_at(&handshake, 1).await.unwrap().error_code, 0);
+    assert_eq!(peer.call_at(&ApiVersionsRequest::default(), 0).await.unwrap().error_code, ILLEGAL_SASL_STATE);
+
+    let login = SaslAuthenticateRequest::default().with_auth_bytes(Bytes::from_static(b"\0ann\0pass"));
+    assert_eq!(peer.call(&login).await.unwrap().error_code, 0);
+    assert_eq!(peer.call_at(&ApiVersionsRequest::default(), 0).await.unwrap().error_code, 0);
     secured.broker.stop().await;
 }
 
