@@ -1,5 +1,7 @@
 //! DeleteTopics (key 20), v1-6. Marks topics for deletion; v6 names them by name or by id.
 //!
+//! - As in Kafka, a deletion by name needs the permissions Describe and Delete on the topic, and a deletion
+//!   by id needs only Delete.
 //! - The id of a topic that etcd does not contain, or whose deletion can be undone, deletes the logs that
 //!   brokers still have for it.
 
@@ -7,7 +9,7 @@ use std::collections::BTreeMap;
 
 use kafka_protocol::messages::delete_topics_request::DeleteTopicState;
 use kafka_protocol::messages::delete_topics_response::DeletableTopicResult;
-use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse};
+use kafka_protocol::messages::{DeleteTopicsRequest, DeleteTopicsResponse, TopicName};
 use ketcd_base::types::TopicId;
 use ketcd_broker::admin::delete_topics::Deletions;
 use ketcd_broker::errors::ApiError;
@@ -47,7 +49,8 @@ impl AsyncApi for DeleteTopicsRequest {
         let found: Vec<_> = all.iter().map(check).collect();
         let deleted =
             context.broker.admin.delete_topics(found.iter().flatten().copied().collect(), &request).await;
-        let results = all.into_iter().zip(found).map(|(asked, found)| result(&image, asked, found, &deleted));
+        let results = all.into_iter().zip(found);
+        let results = results.map(|(asked, found)| result(&image, &access, asked, found, &deleted));
         let results: Vec<_> = results.collect();
         let deleted = results.iter().filter(|topic| are_many && topic.error_code == 0);
         log_many(&context, "deleted", deleted.filter_map(|topic| topic.name.as_ref()));
@@ -58,6 +61,7 @@ impl AsyncApi for DeleteTopicsRequest {
 
 fn result(
     image: &ClusterImage,
+    access: &Access,
     asked: DeleteTopicState,
     found: Result<TopicId, ApiError>,
     deleted: &BTreeMap<TopicId, Result<(), ApiError>>,
@@ -70,7 +74,9 @@ fn result(
             deleted => deleted.map(|()| id),
         }
     });
-    let result = DeletableTopicResult::default().with_name(asked.name).with_topic_id(asked.topic_id);
+
+    let name = asked.name.or_else(|| visible_name(image, access, TopicId::new(asked.topic_id)?));
+    let result = DeletableTopicResult::default().with_name(name).with_topic_id(asked.topic_id);
     match deleted {
         Ok(id) => {
             let name = image.topics.get(&id).map(|topic| topic_name(&topic.name));
@@ -80,25 +86,25 @@ fn result(
     }
 }
 
+/// The name of a topic, if the client may describe that topic.
+fn visible_name(image: &ClusterImage, access: &Access, id: TopicId) -> Option<TopicName> {
+    let name = &image.topic_by_id(id)?.name;
+    access.sees_topic(name.as_str()).then(|| topic_name(name))
+}
+
 /// The topic to delete, if the client may delete it (`ControllerApis.deleteTopics`).
 fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Result<TopicId, ApiError> {
-    let check = |name: &str| {
-        let deletes_all = access.may(|permissions| permissions.whole_cluster(Operation::Delete));
-        if deletes_all { Ok(()) } else { access.topic(Operation::Delete, name) }
-    };
     match (&asked.name, TopicId::new(asked.topic_id)) {
         (Some(_), Some(_)) => Err(ApiError::invalid("give the topic's name or its id, not both")),
         (Some(name), None) => {
-            check(name)?;
-            image
-                .topic_names
-                .get(name.as_str())
-                .copied()
-                .ok_or_else(|| ErrorCode::UnknownTopicOrPartition.into())
+            authorize(access, Operation::Describe, name)?;
+            let id = image.topic_names.get(name.as_str()).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+            authorize(access, Operation::Delete, name)?;
+            Ok(*id)
         }
         (None, Some(id)) => {
             match image.topics.get(&id) {
-                Some(topic) => check(topic.name.as_str()),
+                Some(topic) => authorize(access, Operation::Delete, topic.name.as_str()),
                 // This deletes logs whose topic is not in etcd.
                 None => access.cluster(Operation::Alter).map_err(|_| ErrorCode::UnknownTopicId),
             }?;
@@ -106,4 +112,10 @@ fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Resu
         }
         (None, None) => Err(ApiError::invalid("the topic has neither name nor id")),
     }
+}
+
+/// Checks a permission on a topic. The permission Delete on the cluster replaces it.
+fn authorize(access: &Access, operation: Operation, topic: &str) -> Result<(), ErrorCode> {
+    let deletes_all = access.may(|permissions| permissions.whole_cluster(Operation::Delete));
+    if deletes_all { Ok(()) } else { access.topic(operation, topic) }
 }

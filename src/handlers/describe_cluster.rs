@@ -11,9 +11,9 @@ use ketcd_broker::admin::leaving::has_left;
 use ketcd_metadata::image::{ClusterImage, Endpoint};
 use ketcd_protocol::error::ErrorCode;
 
-use super::dispatch::access::{Access, CLUSTER, ResourceType};
+use super::dispatch::access::Access;
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
-use super::dispatch::wire::{CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, broker_id, endpoint_of, text};
+use super::dispatch::wire::{NONE, OPERATIONS_OMITTED, broker_id, endpoint_of, text};
 
 const ENDPOINT_BROKERS: i8 = 1;
 
@@ -36,7 +36,7 @@ impl Api for DescribeClusterRequest {
             brokers.extend(fenced_brokers(&image, listener));
         }
         let operations = if self.include_cluster_authorized_operations {
-            access.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER)
+            access.cluster_operations()
         } else {
             OPERATIONS_OMITTED
         };

@@ -3,6 +3,7 @@
 //!
 //! - v0: no topics named means all; v1+: null means all, an empty list none. v4 `allow_auto_topic_creation`,
 //!   v7 leader epochs, v8 authorized operations, v10 topic ids (KIP-516), v13 top-level error (KIP-1102).
+//! - v0 leaves out the replicas on offline brokers, and gives their partition REPLICA_NOT_AVAILABLE.
 //! - The response waits up to 100 ms while the leader of a requested partition is dead and its successor is
 //!   being elected. It lists a dead broker for some seconds: see `broker::election::suspected`.
 //! - A broker that has lost etcd names the leaders that other brokers know: see
@@ -35,13 +36,13 @@ use ketcd_protocol::codec::message::ResponseFields as _;
 use ketcd_protocol::codec::writer::Writer;
 use ketcd_protocol::error::ErrorCode;
 
-use super::dispatch::access::{Access, CLUSTER, Operation, ResourceType};
+use super::dispatch::access::{Access, Operation, ResourceType};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, handled, unencodable};
 use super::dispatch::quotas;
 use super::dispatch::reply::{CloseReason, Reply, Response};
 use super::dispatch::wire::{
-    CLUSTER_OPERATIONS, NONE, OPERATIONS_OMITTED, TOPIC_OPERATIONS, broker_id, broker_ids,
-    described_partition, endpoint_of, is_internal, keep_first, text, topic_name, unknown,
+    NONE, OPERATIONS_OMITTED, TOPIC_OPERATIONS, broker_id, broker_ids, described_partition, endpoint_of,
+    is_internal, keep_first, text, topic_name, unknown,
 };
 
 /// How long a response waits for topics that the request creates.
@@ -225,24 +226,34 @@ impl Query<'_> {
         } else {
             request.topics.iter().flatten().map(|asked| self.topic(asked, failed)).collect()
         };
-        let operations = |is_asked: bool, all: i32, kind: ResourceType, name: &str| {
-            if is_asked { access.operations(all, kind, name) } else { OPERATIONS_OMITTED }
-        };
+        let brokers: Vec<_> = brokers.collect();
         for topic in &mut topics {
-            let name = topic.name.as_ref().map_or("", |name| name.as_str());
-            let is_asked = request.include_topic_authorized_operations;
-            topic.topic_authorized_operations =
-                operations(is_asked, TOPIC_OPERATIONS, ResourceType::Topic, name);
+            topic.topic_authorized_operations = self.topic_operations(topic);
+            if context.version == 0 {
+                topic.partitions.iter_mut().for_each(|partition| omit_unlisted_replicas(partition, &brokers));
+            }
         }
+
         let is_asked = request.include_cluster_authorized_operations;
-        let cluster_operations = operations(is_asked, CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER);
+        let cluster_operations = if is_asked { access.cluster_operations() } else { OPERATIONS_OMITTED };
         let controller = image.controller.map(|(id, _)| id).filter(|id| image.brokers.contains_key(id));
         MetadataResponse::default()
-            .with_brokers(brokers.collect())
+            .with_brokers(brokers)
             .with_cluster_id(Some(text(&image.cluster_id)))
             .with_controller_id(kafka_protocol::messages::BrokerId(controller.map_or(NONE, BrokerId::get)))
             .with_topics(topics)
             .with_cluster_authorized_operations(cluster_operations)
+    }
+
+    /// The operations that the client may do on a topic. As in Kafka, they are omitted for a refused topic.
+    fn topic_operations(&self, topic: &MetadataResponseTopic) -> i32 {
+        let is_refused = topic.error_code == ErrorCode::TopicAuthorizationFailed.code();
+        match &topic.name {
+            Some(name) if self.request.include_topic_authorized_operations && !is_refused => {
+                self.access.operations(TOPIC_OPERATIONS, ResourceType::Topic, name)
+            }
+            _ => OPERATIONS_OMITTED,
+        }
     }
 
     fn topic(
@@ -294,4 +305,16 @@ fn describe(image: &ClusterImage, topic: &TopicImage) -> MetadataResponseTopic {
         .with_topic_id(topic.id.uuid())
         .with_is_internal(is_internal(topic.name.as_str()))
         .with_partitions(partitions.collect())
+}
+
+/// Removes the replicas that are not on one of the `brokers`, because a client of v0 expects an address for
+/// each replica.
+fn omit_unlisted_replicas(partition: &mut MetadataResponsePartition, brokers: &[MetadataResponseBroker]) {
+    let is_listed = |id: &_| brokers.iter().any(|broker| broker.node_id == *id);
+    if partition.error_code == 0 && !partition.replica_nodes.iter().all(is_listed) {
+        partition.error_code = ErrorCode::ReplicaNotAvailable.code();
+    }
+
+    partition.replica_nodes.retain(is_listed);
+    partition.isr_nodes.retain(is_listed);
 }

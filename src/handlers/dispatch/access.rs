@@ -8,6 +8,7 @@ use ketcd_protocol::error::ErrorCode;
 pub use ketcd_security::authorizer::{CLUSTER, Operation, ResourceType};
 
 use super::endpoint::RequestContext;
+use super::wire::CLUSTER_OPERATIONS;
 
 /// The permissions of the client of one request. Every handler asks them, and refuses what the client may not
 /// do: a part of the request that is refused has an error like any other. Without an authorizer, every client
@@ -99,6 +100,15 @@ impl Access {
     /// The operations in the bit field `all` that the client may do on a resource.
     pub fn operations(&self, all: i32, kind: ResourceType, name: &str) -> i32 {
         self.0.as_deref().map_or(all, |restricted| restricted.permissions.operations(all, kind, name))
+    }
+
+    /// The operations that the client may do on the cluster, as a bit field. As in Kafka, a client that may
+    /// not describe the cluster is told of none.
+    pub fn cluster_operations(&self) -> i32 {
+        if !self.sees(ResourceType::Cluster, CLUSTER) {
+            return 0;
+        }
+        self.operations(CLUSTER_OPERATIONS, ResourceType::Cluster, CLUSTER)
     }
 }
 

@@ -108,7 +108,8 @@ fn start_appends(context: &RequestContext, request: ProduceRequest) -> TopicAppe
 
     let mut topics = TopicAppends::new();
     for topic in request.topics {
-        let allowed = validated.clone().and_then(|()| authorize_topic(&topic, permissions.as_ref()));
+        let allowed =
+            validated.clone().and_then(|()| authorize_topic(&topic, context.version, permissions.as_ref()));
         topics.push(appender.append_to_topic(topic, allowed.as_ref().err()));
     }
 
@@ -135,11 +136,17 @@ fn validate_request(request: &ProduceRequest, permissions: Option<&Permissions>)
     Ok(())
 }
 
-fn authorize_topic(topic: &ProducedTopic, permissions: Option<&Permissions>) -> Result<(), ApiError> {
+fn authorize_topic(
+    topic: &ProducedTopic,
+    version: i16,
+    permissions: Option<&Permissions>,
+) -> Result<(), ApiError> {
     let Some(permissions) = permissions else { return Ok(()) };
-    let is_allowed = match TopicId::new(topic.id) {
-        Some(id) => permissions.topic_by_id(Operation::Write, id),
-        None => permissions.topic(Operation::Write, &topic.name),
+    let is_allowed = if version >= FIRST_VERSION_WITH_TOPIC_IDS {
+        // The id zero is unknown, like any other id that no topic has.
+        TopicId::new(topic.id).is_none_or(|id| permissions.topic_by_id(Operation::Write, id))
+    } else {
+        permissions.topic(Operation::Write, &topic.name)
     };
     if !is_allowed {
         return Err(ApiError::new(

@@ -8,9 +8,11 @@ use ketcd::client::{BrokerConn, encode_frame};
 use uuid::Uuid;
 
 use crate::broker::fixture::{OwnBroker, fresh_name, peer, shared, topic, topic_with};
+use crate::broker::replicas::{ThreeBrokers, create, ids};
 use crate::broker::wire;
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
+const REPLICA_NOT_AVAILABLE: i16 = 9;
 const INVALID_TOPIC_EXCEPTION: i16 = 17;
 const INVALID_REQUEST: i16 = 42;
 const UNKNOWN_TOPIC_ID: i16 = 100;
@@ -213,4 +215,20 @@ async fn request_for_20_000_unknown_topics_creates_a_limited_number() {
     let all = ask(&mut peer, &MetadataRequest::default().with_topics(None), 12).await;
     assert_eq!(all.len(), 100);
     broker.stop().await;
+}
+
+#[tokio::test]
+async fn only_version_0_leaves_out_an_offline_replica_and_reports_an_error() {
+    let mut trio = ThreeBrokers::start().await;
+    let mut peer = trio.peer(0).await;
+    let (topic, _) = create(&mut peer, &[&[0, 1, 2]]).await;
+    let request = by_name(&[&topic]).with_allow_auto_topic_creation(true);
+    assert_eq!(ask(&mut peer, &request, 0).await[0].partitions[0].error_code, 0);
+
+    trio.stop_one(2).await;
+    for (version, code, replicas) in [(0, REPLICA_NOT_AVAILABLE, vec![0, 1]), (1, 0, vec![0, 1, 2])] {
+        let partition = ask(&mut peer, &request, version).await.remove(0).partitions.remove(0);
+        assert_eq!((partition.error_code, ids(&partition.replica_nodes)), (code, replicas), "v{version}");
+    }
+    trio.stop().await;
 }
