@@ -84,6 +84,12 @@ impl ShareGroup {
         ticket: Ticket,
         offsets: StartOffsets,
     ) -> Result<(), ErrorCode> {
+        // A request whose partitions were all refused changes nothing, so it need not wait for a task.
+        if offsets.is_empty() && self.members.is_empty() && self.running.is_some() {
+            context.respond(ticket, Response::AlterStartOffsets(Ok(())));
+            return Ok(());
+        }
+
         self.check_idle()?;
         // The other partitions of these topics would later be taken for added ones.
         let topics: BTreeSet<TopicId> = offsets.keys().map(|(topic, _)| *topic).collect();

@@ -131,6 +131,17 @@ fn nobody_joins_while_offsets_are_altered_and_a_failure_keeps_the_partition() {
 }
 
 #[test]
+fn alteration_without_offsets_does_not_wait_for_the_task_of_a_member_that_has_left() {
+    let mut world = World::default();
+    world.beat("a", 0);
+    world.beat("a", -1);
+
+    let nothing = AlterStartOffsets { group: "g".into(), offsets: [].into() };
+    let (_, response) = world.asks_as(Command::AlterStartOffsets(nothing));
+    assert_eq!(response, Some(Response::AlterStartOffsets(Ok(()))));
+}
+
+#[test]
 fn group_is_deleted_only_after_its_state_also_if_the_coordinator_changes() {
     let mut world = World::with_share_group();
     world.beat("a", -1);
