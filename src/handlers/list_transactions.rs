@@ -2,7 +2,8 @@
 //! broker coordinates, and their state (KIP-664).
 //!
 //! Filters of the list: states and producer ids; v1+ transactions that are open for longer than a duration;
-//! v2+ a pattern of transactional ids (KIP-1152).
+//! v2+ a pattern of transactional ids (KIP-1152). Kafka's filter by duration also returns completed
+//! transactions. Here it does not, because operators use it to find the transactions that hang.
 
 use std::collections::BTreeSet;
 

@@ -14,7 +14,7 @@ use ketcd::client::messages::{
 use ketcd::protocol::messages::log_dirs;
 use tempfile::TempDir;
 
-use crate::broker::fixture::{LONG_MS, OwnBroker, fresh_name, topic, topic_with};
+use crate::broker::fixture::{LONG_MS, OwnBroker, create_topic, fresh_name, topic, topic_with};
 
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
 const INVALID_REPLICATION_FACTOR: i16 = 38;
@@ -116,6 +116,23 @@ async fn partition_moves_to_another_log_directory_with_its_records() {
     eventually("the disk has failed", async || disks.move_to(&topic, &path).await == KAFKA_STORAGE_ERROR)
         .await;
     assert_eq!(produce(&mut disks.peer, &topic, 0, batch(&["v"])).await.error_code, 0);
+    disks.broker.stop().await;
+}
+
+/// Kafka refuses this move, because its name for the copy's directory would be too long.
+#[tokio::test]
+async fn partition_of_a_topic_with_the_longest_name_moves() {
+    let mut disks = Disks::start().await;
+    let topic = "x".repeat(249);
+    assert_eq!(create_topic(&mut disks.peer, &topic, 1, &[]).await.error_code, 0);
+    produce_values(&mut disks.peer, &topic, 0, &["before"]).await;
+
+    let [(from, _)] = disks.places(&topic).await.try_into().unwrap();
+    let path = disks.paths[1 - from].clone();
+    assert_eq!(disks.move_to(&topic, &path).await, 0);
+    disks.moved_to(&topic, 1 - from).await;
+
+    assert_eq!(values_of(fetch(&mut disks.peer, &topic, 0, 0).await.records.as_ref()), ["before"]);
     disks.broker.stop().await;
 }
 
