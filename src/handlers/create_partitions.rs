@@ -9,6 +9,7 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ketcd_base::types::BrokerId;
+use ketcd_broker::admin::topics::CreationMode;
 use ketcd_broker::errors::ApiError;
 
 use super::dispatch::access::{Access, Operation};
@@ -29,13 +30,14 @@ impl AsyncApi for CreatePartitionsRequest {
         let image = context.broker.image();
         let timeout = timeout(self.timeout_ms);
         let validate_only = self.validate_only;
+        let mode = CreationMode::from(validate_only);
         let created = self.topics.into_iter().map(|topic| {
             let existing = image.topic(&topic.name).map_or(0, |topic| topic.partitions.len());
             let partitions = usize::try_from(topic.count).unwrap_or(0).saturating_sub(existing);
             let allowed = access.topic(Operation::Alter, &topic.name).map_err(ApiError::from);
             let counted = allowed.and_then(|()| mutations.count(if validate_only { 0 } else { partitions }));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
-            create(&context, topic, admitted, validate_only, timeout)
+            create(&context, topic, admitted, mode.clone(), timeout)
         });
         let created: Vec<_> = created.collect();
         let response = CreatePartitionsResponse::default().with_results(join_all(created).await);
@@ -47,7 +49,7 @@ async fn create(
     context: &RequestContext,
     topic: CreatePartitionsTopic,
     admitted: Result<(), ApiError>,
-    validate_only: bool,
+    mode: CreationMode,
     timeout: Duration,
 ) -> CreatePartitionsTopicResult {
     let replicas = |one: CreatePartitionsAssignment| one.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
@@ -56,7 +58,7 @@ async fn create(
         admitted?;
         let name = &topic.name;
         let who = context.who();
-        context.broker.admin.create_partitions(name, topic.count, added, validate_only, timeout, &who).await
+        context.broker.admin.create_partitions(name, topic.count, added, mode, timeout, &who).await
     };
     let outcome = created.await;
     with_outcome!(CreatePartitionsTopicResult::default().with_name(topic.name), outcome)

@@ -13,7 +13,7 @@ use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, Cr
 use kafka_protocol::messages::{CreateTopicsRequest, CreateTopicsResponse, TopicName};
 use ketcd_base::types::{BrokerId, words};
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
-use ketcd_broker::admin::topics::TopicSpec;
+use ketcd_broker::admin::topics::{CreationMode, TopicSpec};
 use ketcd_broker::auth::permissions::Permissions;
 use ketcd_broker::errors::ApiError;
 use ketcd_metadata::{Metadata, NewTopic};
@@ -38,6 +38,7 @@ impl AsyncApi for CreateTopicsRequest {
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let timeout = timeout(self.timeout_ms);
         let validate_only = self.validate_only;
+        let mode = CreationMode::from(validate_only);
         let are_many = self.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
         let created = self.topics.into_iter().map(|topic| {
             let partitions = if validate_only { 0 } else { partitions(&context, &topic) };
@@ -46,7 +47,7 @@ impl AsyncApi for CreateTopicsRequest {
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
             let name = topic.name.clone();
             let spec = admitted.and_then(|()| spec_of(topic, context.who(), are_many));
-            create(&context, &access, name, spec, validate_only, timeout)
+            create(&context, &access, name, spec, mode.clone(), timeout)
         });
         let created: Vec<_> = created.collect();
         let results = join_all(created).await;
@@ -96,10 +97,10 @@ async fn create(
     access: &Access,
     name: TopicName,
     spec: Result<TopicSpec, ApiError>,
-    validate_only: bool,
+    mode: CreationMode,
     timeout: Duration,
 ) -> CreatableTopicResult {
-    let created = async { context.broker.admin.create_topic(spec?, validate_only, timeout).await };
+    let created = async { context.broker.admin.create_topic(spec?, mode, timeout).await };
     match created.await {
         Ok(created) => described(context, access, &created),
         Err(error) => CreatableTopicResult::default()

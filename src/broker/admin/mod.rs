@@ -22,6 +22,7 @@ use ketcd_base::sys::files::lock::ignores_case;
 
 use self::auto_create::AutoCreations;
 use self::collisions::Collisions;
+use self::topics::replica_limit::ReplicaLimit;
 use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
 use super::strays::StrayLogs;
@@ -34,6 +35,7 @@ pub struct Admin {
     restore: Arc<AfterRestore>,
     tiering: Arc<Tiering>,
     collisions: Collisions,
+    replica_limit: ReplicaLimit,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
 }
@@ -47,6 +49,7 @@ impl Admin {
     ) -> Arc<Self> {
         let folders_ignore_case = cx.broker_config().log_dirs.iter().any(|directory| ignores_case(directory));
         Arc::new(Self {
+            replica_limit: ReplicaLimit::new(Arc::clone(&cx)),
             cx,
             strays,
             restore,

@@ -29,6 +29,7 @@ mod log_dirs;
 mod metadata;
 mod oauth;
 mod outage;
+mod partition_limit;
 mod problems;
 mod produce;
 mod producers;

@@ -10,7 +10,7 @@ mod logins;
 mod long;
 mod maintenance;
 mod outage;
-mod proxy;
+pub mod proxy;
 mod server;
 mod sessions;
 mod start_checks;

@@ -1,6 +1,8 @@
 //! Creates and extends topics: checks names, placement and configuration, makes one change in etcd, and waits
 //! until this broker has applied it.
 
+pub(super) mod replica_limit;
+
 use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::sync::Arc;
@@ -16,7 +18,10 @@ use ketcd_metadata::restore::held;
 use ketcd_metadata::{Metadata, MetadataError, NewTopic, tiers};
 use ketcd_migration::kraft_records;
 use ketcd_protocol::error::ErrorCode;
+use tokio::time::Instant;
 
+pub use self::replica_limit::CreationMode;
+use self::replica_limit::{NewReplicas, Reservation};
 use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
 use super::assignment::{Hosts, check_assignment};
@@ -74,15 +79,70 @@ impl Admin {
         strays.iter().filter_map(|stray| stray.partition.as_ref()).any(|partition| partition.topic == *name)
     }
 
-    /// Creates a topic and waits until this broker serves it. With `validate_only` nothing is changed, and
-    /// the topic has the zero id.
+    /// Creates a topic and waits until this broker serves it. If `mode` only validates, nothing is changed,
+    /// and the topic has the zero id.
     pub async fn create_topic(
         &self,
-        mut spec: TopicSpec,
-        validate_only: bool,
+        spec: TopicSpec,
+        mode: impl Into<CreationMode>,
         timeout: Duration,
     ) -> Result<NewTopic, ApiError> {
+        let deadline = Instant::now() + timeout;
         let _turn = self.collisions.lock(&spec.name).await;
+        if let CreationMode::Validate(validated) = mode.into() {
+            let topic = self.new_topic(&spec).await?;
+            if !is_internal(&spec.name) {
+                self.replica_limit.validate(&NewReplicas::of(&topic.assignment), &validated)?;
+            }
+            return Ok(NewTopic { id: TopicId::ZERO, ..topic });
+        }
+
+        let (created, room) = self.new_topic_with_room(&spec, deadline).await?;
+        let metadata = self.cx.metadata.clone();
+        let topic = created.clone();
+        let written = room.hold_during(async move { metadata.create_topic(topic).await }).await;
+        let revision = written.map_err(|error| match error {
+            MetadataError::AlreadyExists { .. } => exists(&created.name),
+            error => error.into(),
+        })?;
+
+        let partitions = words::count(created.assignment.len(), "partition");
+        let done = if created.replaces_revision > 0 { "brought back" } else { "created" };
+        let what = format!("{done} topic {} with {partitions}", created.name);
+        self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
+        self.cx.wait_until_applied(revision, deadline.duration_since(Instant::now())).await?;
+        Ok(created)
+    }
+
+    /// The topic that `spec` asks for, and the room for its replicas. An internal topic always gets room,
+    /// because no group or transaction could start without it.
+    async fn new_topic_with_room(
+        &self,
+        spec: &TopicSpec,
+        deadline: Instant,
+    ) -> Result<(NewTopic, Reservation), ApiError> {
+        loop {
+            let topic = self.new_topic(spec).await?;
+            let replicas = NewReplicas::of(&topic.assignment);
+            if is_internal(&spec.name) {
+                return Ok((topic, self.replica_limit.reserve_regardless(&replicas)));
+            }
+            match self.replica_limit.reserve(&replicas) {
+                Ok(Some(room)) => return Ok((topic, room)),
+                Ok(None) => {}
+                // Another client has just created the topic, which therefore counted twice.
+                Err(_) if self.cx.image().topic(&spec.name).is_some() => return Err(exists(&topic.name)),
+                Err(refusal) => return Err(refusal),
+            }
+
+            // An assignment may take megabytes, and hundreds of topics may wait.
+            drop(topic);
+            self.replica_limit.wait_for_others(&replicas, deadline).await?;
+        }
+    }
+
+    /// Checks the name and the configuration of `spec`, and places its replicas.
+    async fn new_topic(&self, spec: &TopicSpec) -> Result<NewTopic, ApiError> {
         let image = self.image_to_place_by().await;
         let name = TopicName::new(&spec.name).map_err(|why| refusals::invalid_name(&spec.name, &why))?;
         if name.as_str() == kraft_records::TOPIC {
@@ -101,7 +161,9 @@ impl Admin {
             return Err(ApiError::new(ErrorCode::UnknownTopicOrPartition, message));
         }
         self.collisions.check(&image, &name)?;
-        let adopted = match spec.configs.remove(TOPIC_ID_CONFIG) {
+
+        let mut requested = spec.configs.clone();
+        let adopted = match requested.remove(TOPIC_ID_CONFIG) {
             Some(_) if spec.places_partitions() => {
                 return Err(ApiError::invalid(format!(
                     "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, \
@@ -109,7 +171,7 @@ impl Admin {
                 )));
             }
             Some(id) => {
-                let unclean = spec.configs.remove(UNCLEAN_CONFIG).is_some_and(is_true);
+                let unclean = requested.remove(UNCLEAN_CONFIG).is_some_and(is_true);
                 Some(self.adoption(&id, &name, unclean).await?)
             }
             None => None,
@@ -117,35 +179,22 @@ impl Admin {
         let (new_id, adoption) = adopted.unzip();
         let assignment = match &adoption {
             Some(adoption) => adoption.assignment.clone(),
-            None => self.placed(&image, |image| self.assignment_of(image, &spec)).await?,
+            None => self.placed(&image, |image| self.assignment_of(image, spec)).await?,
         };
-        self.check_replica_limit(&image, &assignment)?;
+
         let mut configs = adoption.as_ref().map(|adoption| adoption.configs.clone()).unwrap_or_default();
-        configs.append(&mut spec.configs);
+        configs.append(&mut requested);
         if let Some(id) = new_id {
             self.adopt_tier(id, &mut configs).await?;
         }
         let entries = configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let configs = validate_topic_configs(&self.cx.config, &self.cx.dynamic(&image), entries)?;
         check_tiering(&image, &name, &configs)?;
+
+        let id = new_id.or_else(|| TopicId::new(random::uuid())).unwrap_or(TopicId::ZERO);
         let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
         let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
-        let mut created =
-            NewTopic { id: TopicId::ZERO, name, assignment, configs, adopts_logs_from, replaces_revision };
-        if validate_only {
-            return Ok(created);
-        }
-        created.id = new_id.or_else(|| TopicId::new(random::uuid())).unwrap_or(TopicId::ZERO);
-        let revision = self.cx.metadata.create_topic(created.clone()).await.map_err(|error| match error {
-            MetadataError::AlreadyExists { .. } => exists(&created.name),
-            error => error.into(),
-        })?;
-        let partitions = words::count(created.assignment.len(), "partition");
-        let done = if replaces_revision > 0 { "brought back" } else { "created" };
-        let what = format!("{done} topic {} with {partitions}", created.name);
-        self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
-        self.cx.wait_until_applied(revision, timeout).await?;
-        Ok(created)
+        Ok(NewTopic { id, name, assignment, configs, adopts_logs_from, replaces_revision })
     }
 
     pub(super) fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
@@ -187,29 +236,6 @@ impl Admin {
         }
     }
 
-    /// Refuses new replicas if a broker would hold more than `max.broker.partitions`.
-    fn check_replica_limit(
-        &self,
-        image: &Arc<ClusterImage>,
-        added: &[Vec<BrokerId>],
-    ) -> Result<(), ApiError> {
-        let most = self.cx.broker_config().max_broker_partitions;
-        let mut present = self.cx.replica_counts.lock();
-        let present = present.of(image);
-        let mut counts: BTreeMap<BrokerId, usize> = BTreeMap::new();
-        for id in added.iter().flatten() {
-            *counts.entry(*id).or_insert_with(|| present.get(id).copied().unwrap_or_default()) += 1;
-        }
-        let Some((broker, partitions)) = counts.into_iter().find(|(_, count)| *count > most) else {
-            return Ok(());
-        };
-        let message = format!(
-            "broker {broker} would hold {partitions} partitions, more than \
-             max.broker.partitions={most} allows"
-        );
-        Err(ApiError::new(ErrorCode::PolicyViolation, message))
-    }
-
     fn assignment_of(&self, image: &ClusterImage, spec: &TopicSpec) -> Result<Vec<Vec<BrokerId>>, ApiError> {
         if let Some(assignment) = &spec.assignment {
             if spec.partitions.is_some() || spec.replication_factor.is_some() {
@@ -235,30 +261,51 @@ impl Admin {
         name: &str,
         count: i32,
         added: Option<Vec<Vec<BrokerId>>>,
-        validate_only: bool,
+        mode: impl Into<CreationMode>,
         timeout: Duration,
         who: &str,
     ) -> Result<(), ApiError> {
+        let deadline = Instant::now() + timeout;
+        let mode = mode.into();
         let revision = loop {
             let image = self.image_to_place_by().await;
             let topic = image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-            let replicas = self.replicas_to_add(&image, topic, count, added.as_ref()).await?;
-            if validate_only {
-                return Ok(());
+            let assignment = self.replicas_to_add(&image, topic, count, added.as_ref()).await?;
+            let replicas = NewReplicas::of(&assignment);
+            if let CreationMode::Validate(validated) = &mode {
+                return self.replica_limit.validate(&replicas, validated);
             }
+
+            let id = topic.id;
             let before = topic.partitions.len();
-            let created = self.cx.metadata.create_partitions(topic.id, before, replicas).await;
+            let was_changed_meanwhile =
+                || self.cx.image().topic(name).is_none_or(|now| now.partitions.len() != before);
+            let room = match self.replica_limit.reserve(&replicas) {
+                Ok(Some(room)) => room,
+                Ok(None) => {
+                    // An assignment may take megabytes, and hundreds of topics may wait.
+                    drop(assignment);
+                    self.replica_limit.wait_for_others(&replicas, deadline).await?;
+                    continue;
+                }
+                Err(_) if was_changed_meanwhile() => continue,
+                Err(refusal) => return Err(refusal),
+            };
+
+            let metadata = self.cx.metadata.clone();
+            let creation = async move { metadata.create_partitions(id, before, assignment).await };
+            let created = room.hold_during(creation).await;
             if matches!(created, Err(MetadataError::Conflict { .. })) {
                 self.cx.metadata.catch_up().await?;
-                // Another client has added partitions meanwhile.
-                if self.cx.image().topic(name).is_none_or(|now| now.partitions.len() != before) {
+                if was_changed_meanwhile() {
                     continue;
                 }
             }
             break created?;
         };
+
         self.cx.audit(who, format!("raised topic {name} to {count} partitions"), revision);
-        Ok(self.cx.wait_until_applied(revision, timeout).await?)
+        Ok(self.cx.wait_until_applied(revision, deadline.duration_since(Instant::now())).await?)
     }
 
     /// The replicas of the new partitions of a topic that is extended to `count`.
@@ -293,10 +340,7 @@ impl Admin {
             );
             return Err(ApiError::new(ErrorCode::ReassignmentInProgress, message));
         }
-        let added =
-            self.placed(image, |image| added_replicas(image, topic, count - now, added.cloned())).await?;
-        self.check_replica_limit(image, &added)?;
-        Ok(added)
+        self.placed(image, |image| added_replicas(image, topic, count - now, added.cloned())).await
     }
 }
 
