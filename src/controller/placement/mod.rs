@@ -5,8 +5,13 @@
 //! broker with the fewest replicas of the topic wins. The caller chooses the first leader, so that topics
 //! with one partition do not all use the same broker.
 //!
+//! These choices do not look ahead, so the last partitions may be unable to use the brokers that still lack
+//! replicas. The module `shares` then moves followers until the brokers have equal shares of the topic.
+//!
 //! For example, six partitions with three replicas give each of six brokers one leadership and three
 //! replicas.
+
+mod shares;
 
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
@@ -138,8 +143,15 @@ impl<'c> Round<'c> {
         }
 
         let leaders: Vec<_> = (0..count).filter_map(|_| self.next_leader(start)).collect();
-        let turns = (start..).zip(leaders);
-        Ok(turns.map(|(turn, leader)| self.fill(std::slice::from_ref(leader), replicas, turn)).collect())
+
+        // The turns begin with a full round. Otherwise the order of the followers would change after a leader
+        // at the last seat, and many topics together would favour some brokers.
+        let turns = (start - start % self.seats.len()..).zip(leaders);
+        let mut placed: Vec<_> =
+            turns.map(|(turn, leader)| self.fill(std::slice::from_ref(leader), replicas, turn)).collect();
+
+        shares::even_out(self.seats, &mut placed, start);
+        Ok(placed)
     }
 
     /// Chooses the leader of the next partition: the broker of rank 0 with the fewest leaderships, and then
@@ -201,13 +213,19 @@ impl Seat<'_> {
     /// Returns the cost of this broker as a follower of a partition that has the replicas `used`. The broker
     /// with the lowest cost is chosen.
     fn cost_beside(&self, used: &[&Candidate]) -> impl Ord + use<> {
+        // The broker that leads the most partitions that still lack followers cannot follow those partitions,
+        // so it has the fewest chances left to get its share of replicas. The brokers with the fewest
+        // leaderships will lead the partitions that are added later, so they keep room for those replicas.
+        (self.drawbacks_beside(used), self.replicas, Reverse(self.unfilled), Reverse(self.leaderships))
+    }
+
+    /// Returns what speaks against this broker as a follower beside the replicas `used`, with the gravest
+    /// reason first. Each of these reasons counts more than equal shares.
+    fn drawbacks_beside(&self, used: &[&Candidate]) -> (usize, bool, usize) {
         let location = &self.broker.location;
         let others = || used.iter().map(|replica| &replica.location);
         let shares_rack = others().any(|other| other.rack == location.rack);
-
-        // The last tie-break prefers the broker that leads the most partitions that still lack followers. It
-        // cannot follow those partitions, so it has the fewest chances left to get its share of replicas.
-        (self.rank, shares_rack, location.on_same_node(others()), self.replicas, Reverse(self.unfilled))
+        (self.rank, shares_rack, location.on_same_node(others()))
     }
 }
 
@@ -283,6 +301,90 @@ mod tests {
         for (partitions, start) in (1..=20).flat_map(|it| (0..12).map(move |start| (it, start))) {
             let placed = place(&candidates, partitions, 3, start).unwrap();
             assert!(spread(placed.iter().flatten(), 6) <= 1, "{placed:?}");
+        }
+    }
+
+    /// Brokers in `racks` racks of equal size.
+    fn in_racks(racks: i32, per_rack: i32) -> Vec<Candidate> {
+        let location = |id: i32| Location::of(&format!("rack-{}", id / per_rack), "");
+        (0..racks * per_rack).map(|id| Candidate { id: BrokerId(id), location: location(id) }).collect()
+    }
+
+    /// The placement repeats itself when `start` has grown by this number.
+    fn starts(brokers: i32) -> usize {
+        usize::try_from(brokers * (brokers - 1)).unwrap()
+    }
+
+    #[test]
+    fn shares_of_a_topic_are_equal_from_every_start_and_partitions_use_all_racks_that_they_can() {
+        for (racks, per_rack) in [(1, 4), (1, 5), (1, 6), (1, 7), (2, 2), (2, 3), (3, 2), (3, 3), (4, 2)] {
+            let brokers = racks * per_rack;
+            let candidates = in_racks(racks, per_rack);
+            for (factor, partitions) in (2..=4).flat_map(|it| (1..=20).map(move |count| (it, count))) {
+                for start in 0..starts(brokers) {
+                    let placed = place(&candidates, partitions, factor, start).unwrap();
+
+                    assert!(spread(placed.iter().flatten(), brokers) <= 1, "{racks} racks: {placed:?}");
+                    assert!(spread(placed.iter().map(|replicas| &replicas[0]), brokers) <= 1, "{placed:?}");
+                    for replicas in &placed {
+                        let distinct =
+                            |size| replicas.iter().map(|id| id.get() / size).collect::<BTreeSet<_>>();
+                        assert_eq!(distinct(1).len(), usize::try_from(factor).unwrap(), "{placed:?}");
+                        assert_eq!(distinct(per_rack).len(), usize::try_from(factor.min(racks)).unwrap());
+                    }
+                }
+            }
+        }
+    }
+
+    #[test]
+    fn shares_are_equal_again_when_partitions_are_added_up_to_a_multiple_of_the_brokers() {
+        for candidates in [in_racks(1, 6), in_racks(3, 2)] {
+            for (before, start) in (1..=18).flat_map(|it| (0..starts(6)).map(move |start| (it, start))) {
+                let mut placed = place(&candidates, before, 3, start).unwrap();
+                let round = Round::new(&candidates).beside(placed.iter().map(Vec::as_slice));
+                placed.extend(round.place(24 - before, 3, placed.len()).unwrap());
+
+                assert_eq!(spread(placed.iter().flatten(), 6), 0, "{placed:?}");
+                assert_eq!(spread(placed.iter().map(|replicas| &replicas[0]), 6), 0, "{placed:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn shares_stay_equal_while_partitions_are_added_in_small_steps() {
+        let candidates = without_racks(0..6);
+        for (before, start) in (1..=12).flat_map(|it| (0..starts(6)).map(move |start| (it, start))) {
+            let mut placed = place(&candidates, before, 3, start).unwrap();
+            for added in [1, 2, 5] {
+                let round = Round::new(&candidates).beside(placed.iter().map(Vec::as_slice));
+                placed.extend(round.place(added, 3, placed.len()).unwrap());
+
+                assert!(spread(placed.iter().flatten(), 6) <= 1, "{placed:?}");
+            }
+        }
+    }
+
+    #[test]
+    fn topics_from_all_starts_together_favour_no_broker() {
+        for candidates in [in_racks(1, 6), in_racks(3, 2)] {
+            for (factor, partitions) in (1..=4).flat_map(|it| (1..=20).map(move |count| (it, count))) {
+                let topics =
+                    (0..starts(6)).map(|start| place(&candidates, partitions, factor, start).unwrap());
+                let placed: Vec<_> = topics.flatten().collect();
+
+                assert_eq!(spread(placed.iter().flatten(), 6), 0, "{partitions} partitions, factor {factor}");
+                assert_eq!(spread(placed.iter().map(|replicas| &replicas[0]), 6), 0);
+            }
+        }
+    }
+
+    #[test]
+    fn only_broker_of_a_rack_gets_more_than_its_share_so_that_each_partition_has_two_racks() {
+        let candidates = on_nodes(&["a", "b", "b", "b"].map(|rack| (rack, "")));
+        for start in 0..starts(4) {
+            let placed = place(&candidates, 12, 2, start).unwrap();
+            assert!(placed.iter().all(|replicas| replicas.contains(&BrokerId(0))), "{placed:?}");
         }
     }
 
