@@ -6,6 +6,7 @@ use kafka_protocol::messages::create_partitions_request::{
 use kafka_protocol::messages::create_partitions_response::CreatePartitionsTopicResult;
 use kafka_protocol::messages::{CreatePartitionsRequest, CreatePartitionsResponse};
 use ketcd_base::types::BrokerId;
+use ketcd_broker::admin::topics::CreationMode;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
 
@@ -27,13 +28,14 @@ impl AsyncApi for CreatePartitionsRequest {
         let image = context.broker.image();
         let deadline = Deadline::after(timeout(self.timeout_ms));
         let validate_only = self.validate_only;
+        let mode = CreationMode::from(validate_only);
         let created = each(self.topics, |topic| {
             let existing = image.topic(&topic.name).map_or(0, |topic| topic.partitions.len());
             let partitions = usize::try_from(topic.count).unwrap_or(0).saturating_sub(existing);
             let allowed = access.topic(Operation::Alter, &topic.name).map_err(ApiError::from);
             let counted = allowed.and_then(|()| mutations.count(if validate_only { 0 } else { partitions }));
             let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
-            create(&context, topic, admitted, validate_only, deadline)
+            create(&context, topic, admitted, mode.clone(), deadline)
         });
         let response = CreatePartitionsResponse::default().with_results(created.await);
         response.with_throttle_time_ms(mutations.throttle_time_ms())
@@ -44,7 +46,7 @@ async fn create(
     context: &RequestContext,
     topic: CreatePartitionsTopic,
     admitted: Result<(), ApiError>,
-    validate_only: bool,
+    mode: CreationMode,
     deadline: Deadline,
 ) -> CreatePartitionsTopicResult {
     let replicas = |one: CreatePartitionsAssignment| one.broker_ids.iter().map(|id| BrokerId(id.0)).collect();
@@ -54,7 +56,7 @@ async fn create(
         let timeout = deadline.start_element()?;
         let name = &topic.name;
         let who = context.who();
-        context.broker.admin.create_partitions(name, topic.count, added, validate_only, timeout, &who).await
+        context.broker.admin.create_partitions(name, topic.count, added, mode, timeout, &who).await
     };
     let outcome = created.await;
     with_outcome!(CreatePartitionsTopicResult::default().with_name(topic.name), outcome)

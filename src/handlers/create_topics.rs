@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::FutureExt as _;
 use kafka_protocol::messages::create_topics_request::CreatableTopic;
 use kafka_protocol::messages::create_topics_response::{CreatableTopicConfigs, CreatableTopicResult};
 use kafka_protocol::messages::{ApiKey, CreateTopicsRequest, TopicName};
 use ketcd_base::types::{BrokerId, MaybeFuture, TopicId, words};
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
-use ketcd_broker::admin::topics::TopicSpec;
+use ketcd_broker::admin::topics::{CreationMode, TopicSpec};
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
 use ketcd_metadata::Metadata;
@@ -88,6 +89,7 @@ async fn create_all(
     let repeated = repeated(request.topics.iter().map(|topic| topic.name.clone()));
     let deadline = Deadline::after(timeout(request.timeout_ms));
     let validate_only = request.validate_only;
+    let mode = CreationMode::from(validate_only);
     let are_many = request.topics.len() > LOGGED_ONE_BY_ONE && !validate_only;
 
     let outcomes = each(request.topics, |topic| {
@@ -97,7 +99,7 @@ async fn create_all(
         let admitted = counted.and(check_once(&repeated, &topic.name, "topic"));
         let name = topic.name.clone();
         let spec = admitted.and_then(|()| spec_of(topic, context.who(), are_many));
-        async move { (name, create(context, spec, validate_only, deadline).await) }
+        create(context, spec, mode.clone(), deadline).map(|outcome| (name, outcome))
     });
     let outcomes = outcomes.await;
 
@@ -144,10 +146,10 @@ fn partitions(context: &RequestContext, topic: &CreatableTopic) -> usize {
 async fn create(
     context: &RequestContext,
     spec: Result<TopicSpec, ApiError>,
-    validate_only: bool,
+    mode: CreationMode,
     deadline: Deadline,
 ) -> Result<Created, ApiError> {
-    let topic = context.broker.admin.create_topic(spec?, validate_only, deadline.start_element()?).await?;
+    let topic = context.broker.admin.create_topic(spec?, mode, deadline.start_element()?).await?;
     Ok(Created {
         id: topic.id,
         partitions: topic.assignment.len(),

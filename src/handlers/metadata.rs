@@ -228,7 +228,10 @@ impl Query<'_> {
         for mut topic in topics {
             topic.topic_authorized_operations = self.topic_operations(&topic);
             if version == 0 {
-                topic.partitions.iter_mut().for_each(|partition| omit_unlisted_replicas(partition, &response.brokers));
+                topic
+                    .partitions
+                    .iter_mut()
+                    .for_each(|partition| omit_unlisted_replicas(partition, &response.brokers));
             }
 
             let codes = topic.partitions.iter().map(|partition| partition.error_code);
