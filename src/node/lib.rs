@@ -104,7 +104,7 @@ use ketcd_broker::context::BrokerContext;
 use ketcd_broker::election::drain;
 use ketcd_broker::metadata::backup;
 use ketcd_broker::{Broker, reconcile};
-use ketcd_config::{Config, EtcdEndpoints, Mode};
+use ketcd_config::{Config, Dynamic, EtcdEndpoints, Mode};
 use ketcd_embedded_etcd::EmbeddedEtcd;
 use ketcd_handlers::BrokerService;
 use ketcd_log::LogDirs;
@@ -172,7 +172,10 @@ impl Node {
             let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
             let unused = LogDirsGuard(Some(Arc::clone(&log_dirs)));
             let (embedded, etcd) = options::start_etcd(&config, &clock).await?;
+            // Other brokers may assign replicas to this one as soon as it is registered.
+            log_dirs.cordon(&config.cordoned_log_dirs(&Dynamic::default()));
             let registration = BrokerImage {
+                cordoned_directories: log_dirs.cordoned(),
                 directories: log_dirs.directories().iter().filter_map(|directory| directory.id).collect(),
                 incarnation: log_dirs.incarnation_id(),
                 recovers_logs: log_dirs.has_logs_to_recover(),
@@ -206,6 +209,7 @@ impl Node {
             // The tasks start only now, because most begin by scanning all topics, which clients need not
             // wait for.
             start_tasks(&broker, &tasks, &stop);
+            broker.cx.wait_until_cordons_are_registered().await;
             broker.auth.set_initial_users().await?;
             if !initial_topics::create(&broker.admin).await {
                 task::spawn_tracked(

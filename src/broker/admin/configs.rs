@@ -151,6 +151,8 @@ impl Admin {
         if validate_only || altered == *current {
             return Ok(());
         }
+        let changes_cordons = entity == ConfigEntity::Broker(me)
+            && altered.get(CORDONED_LOG_DIRS) != current.get(CORDONED_LOG_DIRS);
         let same = entity.clone();
         // `ketcd apply` writes a claim for each object. Auditing the claims would push the actual changes out
         // of the audit trail.
@@ -164,7 +166,11 @@ impl Admin {
         if let Some(what) = what {
             self.cx.audit(who, what, revision);
         }
-        Ok(self.cx.wait_until_applied(revision, APPLY_TIMEOUT).await?)
+        self.cx.wait_until_applied(revision, APPLY_TIMEOUT).await?;
+        if changes_cordons {
+            self.cx.wait_until_cordons_are_registered().await;
+        }
+        Ok(())
     }
 
     /// Refuses new `cordoned.log.dirs` that are not in this broker's `log.dirs`

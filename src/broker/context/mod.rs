@@ -236,6 +236,19 @@ impl BrokerContext {
         }
     }
 
+    /// Waits until this broker's registration lists the log directories that are cordoned now, because new
+    /// replicas are placed by the registration. The task that writes it keeps trying after this wait has
+    /// ended.
+    pub async fn wait_until_cordons_are_registered(&self) {
+        const TIMEOUT: Duration = Duration::from_secs(5);
+
+        let mut images = self.metadata.images();
+        let registered = images.wait_for(|image| {
+            image.brokers.get(&self.id()).is_none_or(|me| me.cordoned_directories == self.log_dirs.cordoned())
+        });
+        let _ = tokio::time::timeout(TIMEOUT, registered).await;
+    }
+
     /// Writes to the audit trail that `who` did `what`.
     pub fn audit(&self, who: &str, what: String, revision: i64) {
         self.metadata.audit(who, &what, revision);

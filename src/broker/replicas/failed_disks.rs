@@ -28,7 +28,7 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// Takes the replicas of this broker offline and back online, until `stop`.
 pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
     let mut known = Vec::new();
-    let mut announced = Some(Directories::default());
+    let mut announced = registered(&cx);
     loop {
         let any_fails = check_replicas(&cx);
         let offline = cx.log_dirs.offline();
@@ -56,6 +56,13 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
             () = tokio::time::sleep(POLL_INTERVAL), if any_fails || announcing => {}
         }
     }
+}
+
+/// The directories that this broker's registration lists, if it has one.
+fn registered(cx: &BrokerContext) -> Option<Directories> {
+    let image = cx.image();
+    let me = image.brokers.get(&cx.id())?;
+    Some(Directories { offline: me.offline_directories.clone(), cordoned: me.cordoned_directories.clone() })
 }
 
 fn report(directories: &[Uuid]) {

@@ -33,10 +33,14 @@ struct Disks {
 
 impl Disks {
     async fn start() -> Self {
+        Self::start_with(&[]).await
+    }
+
+    async fn start_with(keys: &[&str]) -> Self {
         let data = harness::directory();
         let root = data.path().canonicalize().unwrap();
         let paths = ["a", "b"].map(|name| root.join(name).display().to_string());
-        let broker = OwnBroker::start(&PathBuf::from(paths.join(",")), &[]).await;
+        let broker = OwnBroker::start(&PathBuf::from(paths.join(",")), keys).await;
         let peer = connect(&broker.address).await;
         Self { _data: data, paths, broker, peer }
     }
@@ -164,16 +168,30 @@ async fn cordoned_log_directories_get_no_partitions() {
     assert_eq!(cordoned.map(|directory| directory.path.as_str()).collect::<Vec<_>>(), [&*a]);
     // All directories are cordoned: the broker gets no new replicas and keeps serving the existing ones.
     assert_eq!(disks.cordon("*").await, 0);
-    eventually("the registration lists both directories as cordoned", async || {
-        disks.create().await == INVALID_REPLICATION_FACTOR
-    })
-    .await;
+    assert_eq!(disks.create().await, INVALID_REPLICATION_FACTOR);
     produce_values(&mut disks.peer, &last, 0, &["v"]).await;
     // A log can move out of a cordoned directory.
     assert_eq!(disks.cordon(&b).await, 0);
     assert_eq!(disks.move_to(&last, &a).await, 0);
     disks.moved_to(&last, 0).await;
-    eventually("new topics are accepted", async || disks.create().await == 0).await;
+    assert_eq!(disks.create().await, 0);
+    disks.broker.stop().await;
+}
+
+#[tokio::test]
+async fn cordon_applies_to_the_first_request_after_a_start_or_a_change() {
+    let keys = ["cordoned.log.dirs=*"];
+    let mut disks = Disks::start_with(&keys).await;
+    assert_eq!(disks.create().await, INVALID_REPLICATION_FACTOR);
+
+    assert_eq!(disks.cordon("").await, 0);
+    assert_eq!(disks.create().await, 0);
+
+    // The dynamic value wins over that of the start.
+    disks.broker.stop().await;
+    disks.broker = OwnBroker::start(&PathBuf::from(disks.paths.join(",")), &keys).await;
+    disks.peer = connect(&disks.broker.address).await;
+    assert_eq!(disks.create().await, 0);
     disks.broker.stop().await;
 }
 
