@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use jiff::{Span, SpanRelativeTo};
+use jiff::{SignedDuration, Span, SpanRelativeTo};
 use ketcd_base::types::Millis;
 
 use super::groups::Range;
@@ -146,7 +146,8 @@ pub enum OffsetReset {
 }
 
 impl OffsetReset {
-    /// Reads a value of `share.auto.offset.reset`. Its duration has the format of ISO 8601.
+    /// Reads a value of `share.auto.offset.reset`. Its duration has the format of ISO 8601, such as `PT1H`.
+    /// Unlike Kafka, ketcd also accepts a duration such as `1h`.
     pub(crate) fn parse(text: &str) -> Option<Self> {
         match text {
             "earliest" => Some(Self::Earliest),
@@ -157,6 +158,12 @@ impl OffsetReset {
                 Millis::try_from(age.as_millis()).ok().filter(|age| *age >= 0).map(Self::Age)
             }
         }
+    }
+
+    /// Writes the duration in `text` in a form that Apache Kafka reads too. `None` if `text` has no duration.
+    pub fn duration_for_kafka(text: &str) -> Option<String> {
+        let Self::Age(age) = Self::parse(text)? else { return None };
+        Some(format!("by_duration:{}", SignedDuration::from_millis(age)))
     }
 }
 

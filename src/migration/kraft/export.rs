@@ -6,6 +6,7 @@ use std::str::FromStr;
 
 use ketcd_base::types::quota::{QuotaEntity, QuotaName};
 use ketcd_base::types::{BrokerId, Millis, TopicId};
+use ketcd_config::OffsetReset;
 use ketcd_metadata::backup::Backup;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
@@ -202,9 +203,15 @@ fn configuration(
             resource_type,
             resource_name: resource_name.clone(),
             name: name.clone(),
-            value: Some(value.clone()),
+            value: Some(value_for_kafka(name, value)),
         }));
     }
+}
+
+fn value_for_kafka(key: &str, value: &str) -> String {
+    let rewritten =
+        if key == "share.auto.offset.reset" { OffsetReset::duration_for_kafka(value) } else { None };
+    rewritten.unwrap_or_else(|| value.to_owned())
 }
 
 fn credential(user: &str, mechanism: &str, text: &str) -> Option<UserScramCredential> {

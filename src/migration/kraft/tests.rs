@@ -96,6 +96,22 @@ fn exported_metadata_is_read_back() {
 }
 
 #[test]
+fn duration_of_a_share_group_is_exported_as_kafka_reads_it() {
+    let key = "share.auto.offset.reset";
+    let group = ConfigEntity::Group("workers".to_owned());
+    let mut before = cluster();
+    before.put(&Key::Config(group.clone()), entries(&[(key, "by_duration:90m")]));
+
+    let directory = support::directory();
+    let snapshot = export(&before, &Directories::new(), Release::V4_0);
+    std::fs::write(directory.path().join(&snapshot.name), &snapshot.bytes).unwrap();
+    let read = log::read(directory.path()).unwrap();
+    let (after, _) = import(&read.metadata, "cluster", 1, &|_, _, _| Ok(()));
+
+    assert_eq!(after.image().config(&group).unwrap()[key], "by_duration:PT1H30M");
+}
+
+#[test]
 fn zeros_before_an_intact_batch_are_not_the_end_of_a_file() {
     let directory = support::directory();
     let snapshot = export(&cluster(), &Directories::new(), Release::V4_0);
