@@ -14,6 +14,8 @@ const DIFFERENCES: &[(&str, &str, &str, &str)] = &[
     ("broker", "listener.security.protocol.map", "update", "listeners are opened at start"),
     ("broker", "num.replica.fetchers", "update", "a partition cannot move between running fetchers"),
     ("broker", "num.recovery.threads.per.data.dir", "update", "read at start"),
+    ("broker", "ssl.keystore.type", "update", "Kafka too refuses a change without a listener's prefix"),
+    ("broker", "ssl.truststore.type", "update", "Kafka too refuses a change without a listener's prefix"),
     ("broker", "ssl.keystore.location", "update", "read at start; changed certificate files are read again"),
     ("broker", "ssl.keystore.password", "update", "read at start; changed certificate files are read again"),
     ("broker", "ssl.key.password", "update", "read at start; changed certificate files are read again"),

@@ -22,8 +22,8 @@ const GROUP: i8 = 32;
 
 pub const SET: i8 = 0;
 pub const DELETE: i8 = 1;
-const APPEND: i8 = 2;
-const SUBTRACT: i8 = 3;
+pub const APPEND: i8 = 2;
+pub const SUBTRACT: i8 = 3;
 
 const NONE: i16 = 0;
 const UNKNOWN_TOPIC_OR_PARTITION: i16 = 3;
@@ -37,7 +37,7 @@ const FROM_BROKER: i8 = 2;
 const FROM_CLUSTER: i8 = 3;
 const FROM_DEFAULT: i8 = 5;
 
-async fn describe(
+pub async fn describe(
     peer: &mut BrokerConn,
     kind: i8,
     name: &str,
@@ -75,7 +75,7 @@ pub async fn alter(
 /// Key, operation, value.
 type Change<'a> = (&'a str, i8, Option<&'a str>);
 
-async fn alter_all(
+pub async fn alter_all(
     peer: &mut BrokerConn,
     kind: i8,
     name: &str,
@@ -352,4 +352,14 @@ async fn duplicate_resource_in_one_request_is_refused() {
     let response = peer.call_at(&request, 1).await.unwrap();
     assert!(response.responses.iter().all(|it| it.error_code == INVALID_REQUEST), "{response:?}");
     assert_eq!(one(&mut peer, TOPIC, &topic, "retention.ms").await.config_source, FROM_DEFAULT);
+}
+
+#[tokio::test]
+async fn type_of_a_key_store_or_trust_store_cannot_change_at_run_time() {
+    let mut peer = peer().await;
+    for key in ["ssl.keystore.type", "ssl.truststore.type"] {
+        assert_eq!(alter(&mut peer, BROKER, "0", key, SET, Some("PKCS12")).await, INVALID_REQUEST);
+        // An earlier version may have stored it.
+        assert_eq!(alter(&mut peer, BROKER, "0", key, DELETE, None).await, NONE);
+    }
 }
