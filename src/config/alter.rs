@@ -305,6 +305,11 @@ fn unknown(owner: Owner, name: &str) -> AlterError {
 /// What a person should know beside the message of an error. That is Kafka's own, because programs search for
 /// it.
 pub fn advice(message: &str) -> Option<String> {
+    if message.strip_prefix(READ_ONLY) == Some("[log.level]") {
+        return Some(
+            "change the level of running brokers with ketcd config set --loggers root=LEVEL".to_owned(),
+        );
+    }
     if message.starts_with(READ_ONLY) {
         return Some("it cannot be changed at run time: set it in the broker's file and restart".to_owned());
     }

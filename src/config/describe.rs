@@ -35,6 +35,8 @@ enumeration! {
         Start = 4 => "broker's start",
         /// The key's default.
         Default = 5 => "default",
+        /// The level of a logger in a running broker.
+        BrokerLogger = 6 => "broker's logger",
         /// The group's own configuration.
         Group = 8 => "group",
     }

@@ -3,7 +3,7 @@
 //! return to their defaults. It is deprecated, but older tools still use it.
 //!
 //! - Operations: 0 set, 1 delete, 2 append, 3 subtract (the last two on lists).
-//! - Resources: 2 topic, 4 broker (empty name: all brokers), 32 group. Broker loggers (8) are not served.
+//! - Resources: 2 topic, 4 broker (empty name: all brokers), 8 this broker's loggers, 32 group.
 
 use futures_util::future::join_all;
 use kafka_protocol::messages::{
@@ -16,10 +16,11 @@ use ketcd_broker::admin::configs::ConfigChange;
 use ketcd_broker::errors::ApiError;
 use ketcd_config::{AlterOp, Change};
 
+use super::broker_loggers;
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::outcome::{check_once, with_outcome};
-use super::dispatch::wire::{config_entity, repeated};
+use super::dispatch::wire::{RESOURCE_BROKER_LOGGER, config_entity, repeated};
 
 /// Changes the configuration of each resource, or only validates the changes. `$change` returns the change of
 /// a resource. The types of both APIs have equal fields.
@@ -30,6 +31,13 @@ macro_rules! altered {
         let results = $request.resources.iter().map(|resource| async {
             let named = (resource.resource_type, resource.resource_name.clone());
             let altered = async {
+                if named.0 == RESOURCE_BROKER_LOGGER {
+                    check_once(&repeated, &named, "resource")?;
+                    let change = $change(resource)?;
+                    let validate_only = $request.validate_only;
+                    return broker_loggers::alter(&$context, &$access, &named.1, &change, validate_only);
+                }
+
                 let entity = config_entity(&$access, Operation::AlterConfigs, named.0, &named.1)?;
                 check_once(&repeated, &named, "resource")?;
                 let change = $change(resource)?;

@@ -1,8 +1,9 @@
 //! DescribeConfigs (key 32), v1-4. The effective configuration of topics, brokers and groups, with source,
 //! synonyms, type and documentation, all from the one registry of keys.
 //!
-//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32
-//!   group, whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers ([`stored`]).
+//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 8 this
+//!   broker's loggers; 32 group, whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers
+//!   ([`stored`]).
 
 use std::sync::Arc;
 
@@ -26,10 +27,11 @@ use ketcd_metadata::keys::Applied;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_resources::owners::stored;
 
+use super::broker_loggers;
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{AsyncApi, RequestContext, Versions};
 use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
-use super::dispatch::wire::{config_entity, keep_first, text};
+use super::dispatch::wire::{RESOURCE_BROKER_LOGGER, config_entity, keep_first, text};
 
 impl AsyncApi for DescribeConfigsRequest {
     const VERSIONS: Versions = 1..=4;
@@ -42,6 +44,9 @@ impl AsyncApi for DescribeConfigsRequest {
         let mut results = Vec::with_capacity(self.resources.len());
         for resource in &self.resources {
             let described = async {
+                if resource.resource_type == RESOURCE_BROKER_LOGGER {
+                    return loggers(&context, &access, resource);
+                }
                 if let Some(report) = report_for_broker(&context, &access, resource) {
                     return Ok(vec![report]);
                 }
@@ -62,6 +67,23 @@ impl AsyncApi for DescribeConfigsRequest {
         }
         DescribeConfigsResponse::default().with_results(results)
     }
+}
+
+/// The requested loggers of this broker, with their levels as values.
+fn loggers(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
+    let levels = broker_loggers::describe(context, access, &resource.resource_name)?;
+    let asked = levels.into_iter().filter(|(logger, _)| is_asked(resource, logger));
+    let entries = asked.map(|(logger, level)| {
+        DescribeConfigsResourceResult::default()
+            .with_name(text(logger))
+            .with_value(Some(text(level.name())))
+            .with_config_source(ConfigSource::BrokerLogger.code())
+    });
+    Ok(entries.collect())
 }
 
 /// The response to another broker's question, if `resource` is one: the name of its entry ends with an

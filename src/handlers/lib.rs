@@ -57,6 +57,7 @@ mod acls;
 mod alter_configs;
 mod alter_replica_log_dirs;
 mod api_versions;
+mod broker_loggers;
 mod classic_group;
 mod client_quotas;
 mod consumer_group_heartbeat;

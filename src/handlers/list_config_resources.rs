@@ -1,8 +1,8 @@
 //! ListConfigResources (key 74), v0-1. Lists resources that have a configuration (KIP-1142). v0: client
 //! metrics only. v1: the requested types, or all.
 //!
-//! - Topics and brokers are always listed, groups only if they have their own configuration.
-//! - Broker loggers (8) and client metrics (16) are not supported: none are listed.
+//! - Topics, brokers and their loggers are always listed, groups only if they have their own configuration.
+//! - Client metrics (16) are not supported: none are listed.
 
 use kafka_protocol::messages::list_config_resources_response::ConfigResource;
 use kafka_protocol::messages::{ListConfigResourcesRequest, ListConfigResourcesResponse};
@@ -12,9 +12,10 @@ use ketcd_protocol::error::ErrorCode;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
-use super::dispatch::wire::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, endpoint_of, text};
+use super::dispatch::wire::{
+    RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_GROUP, RESOURCE_TOPIC, endpoint_of, text,
+};
 
-const RESOURCE_BROKER_LOGGER: i8 = 8;
 const RESOURCE_CLIENT_METRICS: i8 = 16;
 const ALL: [i8; 5] =
     [RESOURCE_TOPIC, RESOURCE_BROKER, RESOURCE_BROKER_LOGGER, RESOURCE_CLIENT_METRICS, RESOURCE_GROUP];
@@ -47,7 +48,7 @@ impl Api for ListConfigResourcesRequest {
 fn names(image: &ClusterImage, resource_type: i8, listener: &str) -> Vec<String> {
     match resource_type {
         RESOURCE_TOPIC => image.topic_names.keys().map(ToString::to_string).collect(),
-        RESOURCE_BROKER => {
+        RESOURCE_BROKER | RESOURCE_BROKER_LOGGER => {
             let reachable =
                 image.brokers.values().filter(|one| endpoint_of(&one.endpoints, listener).is_some());
             reachable.map(|broker| broker.id.to_string()).collect()

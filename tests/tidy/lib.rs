@@ -278,6 +278,31 @@ fn architecture_describes_every_crate() {
 }
 
 #[test]
+fn loggers_are_the_crates_that_log_and_some_of_their_modules() {
+    const LIST: &str = "src/base/telemetry/loggers.rs";
+    let sources = || all_sources().iter().filter(|source| !source.is_test_file);
+    let list = sources().find(|source| source.path == LIST).unwrap().text();
+    let loggers: BTreeSet<&str> =
+        list.lines().filter_map(|line| line.strip_prefix("    \"ketcd::")?.strip_suffix("\",")).collect();
+
+    let logs = |source: &&Source| {
+        [" error!(", " warn!(", " info!(", " debug!("].iter().any(|call| source.text().contains(call))
+    };
+    let target = |source: &Source| Some(source.module().join("/").strip_prefix("src/")?.replace("base/", ""));
+    let targets: Vec<String> = sources().filter(logs).filter_map(target).collect();
+    let has =
+        |logger: &str, target: &str| format!("{target}/").starts_with(&(logger.replace("::", "/") + "/"));
+
+    let unused = loggers.iter().filter(|logger| !targets.iter().any(|target| has(logger, target)));
+    assert_tidy(unused.map(|logger| format!("{LIST}: ketcd::{logger} has no log lines")).collect());
+
+    // The lines of `telemetry` are about the log itself.
+    let missing = targets.iter().filter(|target| !has("telemetry", target));
+    let missing = missing.filter(|target| !loggers.iter().any(|logger| has(logger, target)));
+    assert_tidy(missing.map(|target| format!("{LIST}: no logger has the lines of {target}")).collect());
+}
+
+#[test]
 fn no_path_repeats_a_name() {
     let repeats = |source: &&Source| {
         let names = source.module();

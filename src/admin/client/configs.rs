@@ -16,7 +16,9 @@ const WRONG_BROKER: &str = "Unexpected broker id";
 impl Cluster {
     /// The broker to ask about a resource. Only a broker itself knows its configuration.
     pub async fn describer_of(&mut self, resource: &Resource) -> Outcome<&mut BrokerConn> {
-        let Resource::Broker(id) = resource else { return Ok(&mut self.first) };
+        let (Resource::Broker(id) | Resource::BrokerLoggers(id)) = resource else {
+            return Ok(&mut self.first);
+        };
         self.brokers().await?;
         self.broker(*id).await
     }
@@ -41,6 +43,10 @@ impl Cluster {
         resource: &Resource,
         changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
     ) -> Outcome {
+        if matches!(resource, Resource::BrokerLoggers(_)) {
+            return Ok(configs::alter(self.describer_of(resource).await?, resource, changes).await?);
+        }
+
         let mut not_reached = None;
         // Apache Kafka changes a broker's configuration only through that broker.
         if let Resource::Broker(id) = resource

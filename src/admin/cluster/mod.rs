@@ -1,5 +1,6 @@
 //! The state of a cluster: its brokers, and what is wrong with it.
 
+pub mod loggers;
 pub mod snapshot;
 pub mod traffic;
 

@@ -175,7 +175,7 @@ async fn metadata_with_controller(cluster: &mut Cluster) -> Outcome<MetadataResp
 
 /// Another broker may have got the address of a fenced one, but a broker reports problems only under its own
 /// id.
-async fn is_at_last_address(cluster: &mut Cluster, id: i32) -> bool {
+pub(super) async fn is_at_last_address(cluster: &mut Cluster, id: i32) -> bool {
     let Ok(peer) = cluster.broker(id).await else { return false };
     matches!(peer.broker_config_entry(id, PROBLEMS.name).await, Ok(Some(_)))
 }
@@ -222,7 +222,7 @@ fn read_problems(value: &str) -> Vec<BrokerProblem> {
 }
 
 /// Empty if the broker's version of the API does not list fenced brokers.
-async fn fenced(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, (String, i32)>> {
+pub(super) async fn fenced(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, (String, i32)>> {
     let peer = &mut cluster.first;
     if !peer.version_of::<DescribeClusterRequest>().is_ok_and(|version| version >= WITH_FENCED) {
         return Ok(BTreeMap::new());

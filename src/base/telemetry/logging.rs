@@ -1,13 +1,16 @@
 //! The log: structured lines on stderr, in one of three formats. The level can be changed at runtime.
 
+use std::collections::BTreeMap;
 use std::fmt;
+use std::sync::{Arc, OnceLock};
 
+use parking_lot::Mutex;
 use serde_json::{Map, Value};
 use tracing::field::{Field, Visit};
 use tracing::{Event, Subscriber};
 use tracing_serde::fields::AsMap as _;
 use tracing_subscriber::field::{RecordFields, VisitOutput as _};
-use tracing_subscriber::filter::{EnvFilter, filter_fn};
+use tracing_subscriber::filter::{EnvFilter, ParseError, filter_fn};
 use tracing_subscriber::fmt::format::{DefaultVisitor, Writer};
 use tracing_subscriber::fmt::time::{FormatTime, SystemTime};
 use tracing_subscriber::fmt::{FmtContext, FormatEvent, FormatFields, MakeWriter};
@@ -16,6 +19,7 @@ use tracing_subscriber::registry::LookupSpan;
 use tracing_subscriber::util::SubscriberInitExt;
 use tracing_subscriber::{Layer, Registry, reload};
 
+use super::loggers::{Level, LevelChange, Levels};
 use super::stderr;
 use crate::types::text::{needs_escape, printable, printable_json};
 
@@ -49,28 +53,69 @@ pub enum LoggingError {
     Ended,
 }
 
-/// Changes the level of the running log.
+/// The target of the line that reports a change of levels. Every filter lets it pass, so that nobody can
+/// silence the log without a trace in it.
+const CHANGES_TARGET: &str = "ketcd::telemetry::logging";
+
+static STARTED: OnceLock<LogLevel> = OnceLock::new();
+
+/// Changes the levels of the running log.
+///
+/// `tracing` remembers at each line of code whether it is logged, and asks the filter again only after a
+/// change. So a line that is off costs no more than with a fixed filter.
 #[derive(Debug, Clone)]
-pub struct LogLevel(reload::Handle<EnvFilter, Registry>);
+pub struct LogLevel {
+    filter: reload::Handle<EnvFilter, Registry>,
+    /// Stays locked while the filter is replaced, so that both agree after concurrent changes.
+    levels: Arc<Mutex<Levels>>,
+}
 
 impl LogLevel {
-    /// Changes the level: `info`, or `info,ketcd::metadata=debug`.
+    /// The log that [`start`] has set up, which all brokers of this process share. `None` in a program that
+    /// has a subscriber of its own, or none.
+    pub fn of_process() -> Option<&'static Self> {
+        STARTED.get()
+    }
+
+    /// Replaces all levels: `info`, or `info,ketcd::metadata=debug`.
     ///
     /// Errors: [`LoggingError::Level`] if the text is invalid. The level is unchanged then.
     pub fn set(&self, level: &str) -> Result<(), LoggingError> {
-        let filter = parse_level(level)?;
-        self.0.reload(filter).map_err(|_| LoggingError::Ended)
+        self.replace(&mut self.levels.lock(), parse_level(level)?)
     }
 
     /// The present level.
     pub fn get(&self) -> String {
-        self.0.with_current(ToString::to_string).unwrap_or_default()
+        self.levels.lock().filter()
+    }
+
+    /// Each logger with the level that applies to it.
+    pub fn loggers(&self) -> BTreeMap<String, Level> {
+        self.levels.lock().list()
+    }
+
+    /// Changes the levels of some of the [`LogLevel::loggers`], and logs that `who` did `what`.
+    pub fn change(&self, changes: &[LevelChange<'_>], who: &str, what: &str) -> Result<(), LoggingError> {
+        let mut levels = self.levels.lock();
+        let mut changed = levels.clone();
+        changed.change(changes);
+        self.replace(&mut levels, changed)?;
+
+        crate::warn!(target: CHANGES_TARGET, who, what, "the log levels were changed");
+        Ok(())
+    }
+
+    fn replace(&self, levels: &mut Levels, new: Levels) -> Result<(), LoggingError> {
+        self.filter.reload(filter_of(&new)?).map_err(|_| LoggingError::Ended)?;
+        *levels = new;
+        Ok(())
     }
 }
 
 /// Starts the log of this process. `colours`: whether stderr supports them (pretty format only).
 pub fn start(format: LogFormat, level: &str, colours: bool) -> Result<LogLevel, LoggingError> {
-    let (filter, handle) = reload::Layer::new(parse_level(level)?);
+    let levels = parse_level(level)?;
+    let (filter, handle) = reload::Layer::new(filter_of(&levels)?);
     tracing_subscriber::registry()
         .with(filter)
         // This crate logs each repeated call. Its callers report what fails in the end.
@@ -78,7 +123,8 @@ pub fn start(format: LogFormat, level: &str, colours: bool) -> Result<LogLevel, 
         .with(lines(format, || stderr::LineWriter, colours))
         .try_init()
         .map_err(|_| LoggingError::AlreadySetUp)?;
-    Ok(LogLevel(handle))
+
+    Ok(STARTED.get_or_init(|| LogLevel { filter: handle, levels: Arc::new(Mutex::new(levels)) }).clone())
 }
 
 /// Writes events to `writer` in `format`.
@@ -95,9 +141,17 @@ where
     }
 }
 
-fn parse_level(level: &str) -> Result<EnvFilter, LoggingError> {
-    EnvFilter::try_new(level)
-        .map_err(|error| LoggingError::Level { level: level.to_owned(), reason: error.to_string() })
+fn parse_level(level: &str) -> Result<Levels, LoggingError> {
+    Levels::parse(level).map_err(|error| not_understood(level, &error))
+}
+
+fn filter_of(levels: &Levels) -> Result<EnvFilter, LoggingError> {
+    let filter = format!("{},{CHANGES_TARGET}=warn", levels.filter());
+    EnvFilter::try_new(&filter).map_err(|error| not_understood(&filter, &error))
+}
+
+fn not_understood(level: &str, error: &ParseError) -> LoggingError {
+    LoggingError::Level { level: level.to_owned(), reason: error.to_string() }
 }
 
 /// The message and fields of the pretty format, without control characters: data of clients can neither forge
@@ -183,9 +237,6 @@ fn logfmt_value(value: &Value) -> String {
 #[cfg(test)]
 mod tests {
     use std::io::Write;
-    use std::sync::Arc;
-
-    use parking_lot::Mutex;
 
     use super::*;
 

@@ -6,7 +6,7 @@
 //! partitions, are collected at each scrape through [`metrics::on_scrape`]. [`exposition`] writes the result.
 //!
 //! [`logging`] formats the log lines, and [`stderr`] writes them without ever stopping the broker.
-//! [`line_limit`] keeps clients from flooding the log.
+//! [`loggers`] has the level of each module, and [`line_limit`] keeps clients from flooding the log.
 //!
 //! Callers pass in the times and sizes that they have measured. The only I/O of this module is writing to
 //! stderr and reading `/proc`.
@@ -19,6 +19,7 @@ pub mod exposition;
 pub mod kafka_names;
 pub mod labels;
 pub mod line_limit;
+pub mod loggers;
 pub mod logging;
 pub mod metrics;
 pub mod process;

@@ -3,21 +3,24 @@
 use clap::Args;
 use ketcd_client::admin::configs::{ConfigValue, Resource};
 
+use super::loggers;
 use crate::prelude::*;
 
 /// Whose configuration.
 #[derive(Debug, Args)]
-#[group(multiple = false)]
 pub struct ResourceArgs {
     /// Only this broker [default: all brokers]
-    #[arg(long, value_name = "ID")]
+    #[arg(long, value_name = "ID", conflicts_with_all = ["topic", "group"])]
     broker: Option<i32>,
     /// A topic
-    #[arg(long, value_name = "TOPIC")]
+    #[arg(long, value_name = "TOPIC", conflicts_with = "group")]
     topic: Option<String>,
     /// A group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
+    /// The log levels of running brokers; the keys are root and modules such as ketcd::log
+    #[arg(long, conflicts_with_all = ["topic", "group"])]
+    loggers: bool,
 }
 
 impl ResourceArgs {
@@ -37,6 +40,7 @@ impl ResourceArgs {
 Examples:
   ketcd config describe                       # what was set for all brokers at run time
   ketcd config describe --broker 1 --all
+  ketcd config describe --loggers
   ketcd config describe --topic orders -o json")]
 pub struct DescribeArgs {
     /// Include the values that were not set at run time
@@ -53,9 +57,9 @@ pub struct DescribeArgs {
 #[command(after_help = "\
 Examples:
   ketcd config set log.retention.ms=3d
-  ketcd config set --broker 1 log.cleaner.threads=2
   ketcd config set --topic orders retention.ms=1h min.insync.replicas=2
   ketcd config set --group workers share.auto.offset.reset=earliest
+  ketcd config set --loggers --broker 1 ketcd::log=debug
 
 `ketcd config explain KEY` shows whether a key can change at run time. Set the other keys in the broker's \
 file.")]
@@ -74,7 +78,8 @@ pub struct SetArgs {
 #[command(after_help = "\
 Examples:
   ketcd config unset log.retention.ms
-  ketcd config unset --broker 1 log.cleaner.threads")]
+  ketcd config unset --broker 1 log.cleaner.threads
+  ketcd config unset --loggers ketcd::log")]
 pub struct UnsetArgs {
     /// Keys to remove, so that the broker's file or the default applies again
     #[arg(value_name = "KEY", required = true)]
@@ -87,8 +92,13 @@ pub struct UnsetArgs {
 
 /// Runs `ketcd config describe`.
 pub async fn describe(args: DescribeArgs) -> Outcome {
+    let mut cluster = connect(&args.common.connect).await?;
+    if args.resource.loggers {
+        return loggers::describe(&mut cluster, args.resource.broker, args.all, args.common.output).await;
+    }
+
     let resource = args.resource.resource();
-    let mut shown = connect(&args.common.connect).await?.describe_configs(&resource).await?;
+    let mut shown = cluster.describe_configs(&resource).await?;
     shown.retain(|config| args.all || config.source.is_dynamic());
     let none = format!("nothing was set at run time for {resource}");
     let table = Table::new(&["KEY", "VALUE", "SET FOR"]).wide(&["CHANGE"]).if_empty(&none);
@@ -100,17 +110,27 @@ pub async fn describe(args: DescribeArgs) -> Outcome {
 
 /// Runs `ketcd config set`.
 pub async fn set(args: SetArgs) -> Outcome {
+    let mut cluster = connect(&args.connect).await?;
+    if args.resource.loggers {
+        return loggers::set(&mut cluster, args.resource.broker, &args.configs).await;
+    }
+
     let resource = args.resource.resource();
     let changes = args.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-    connect(&args.connect).await?.alter_configs(&resource, changes).await?;
+    cluster.alter_configs(&resource, changes).await?;
     let keys: Vec<&str> = args.configs.iter().map(|(key, _)| key.as_str()).collect();
     output::line(format!("{resource}: set {}", keys.join(", ")))
 }
 
 /// Runs `ketcd config unset`.
 pub async fn unset(args: UnsetArgs) -> Outcome {
+    let mut cluster = connect_to_delete(&args.connect).await?;
+    if args.resource.loggers {
+        return loggers::unset(&mut cluster, args.resource.broker, &args.keys).await;
+    }
+
     let resource = args.resource.resource();
     let changes = args.keys.iter().map(|key| (key.as_str(), None));
-    connect_to_delete(&args.connect).await?.alter_configs(&resource, changes).await?;
+    cluster.alter_configs(&resource, changes).await?;
     output::line(format!("{resource}: unset {}", args.keys.join(", ")))
 }

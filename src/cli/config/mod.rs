@@ -3,6 +3,7 @@
 
 mod compare;
 mod dynamic;
+mod loggers;
 mod mirror_maker;
 mod properties;
 

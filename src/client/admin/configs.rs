@@ -28,6 +28,8 @@ pub enum Resource {
     Broker(i32),
     /// All brokers: the values that apply where a broker has none of its own.
     AllBrokers,
+    /// The loggers of a running broker, whose values are their levels.
+    BrokerLoggers(i32),
     /// Only in ketcd: the keys and values that `ketcd apply` stores under this name.
     Applied(String),
 }
@@ -38,6 +40,7 @@ impl Resource {
         match self {
             Self::Topic(_) => 2,
             Self::Broker(_) | Self::AllBrokers => 4,
+            Self::BrokerLoggers(_) => 8,
             Self::Group(_) => 32,
             Self::Applied(_) => RESOURCE_APPLIED,
         }
@@ -46,7 +49,7 @@ impl Resource {
     fn name(&self) -> String {
         match self {
             Self::Topic(name) | Self::Group(name) | Self::Applied(name) => name.clone(),
-            Self::Broker(id) => id.to_string(),
+            Self::Broker(id) | Self::BrokerLoggers(id) => id.to_string(),
             Self::AllBrokers => String::new(),
         }
     }
@@ -83,7 +86,7 @@ impl Resource {
             Self::Topic(_) => TOPIC_KEYS.get(name),
             Self::Group(_) => GROUP_KEYS.get(name),
             Self::Broker(_) | Self::AllBrokers => BROKER_KEYS.get(name),
-            Self::Applied(_) => None,
+            Self::BrokerLoggers(_) | Self::Applied(_) => None,
         }
     }
 
@@ -103,6 +106,7 @@ impl fmt::Display for Resource {
             Self::Group(name) => write!(f, "group {name:?}"),
             Self::Broker(id) => write!(f, "broker {id}"),
             Self::AllBrokers => write!(f, "all brokers"),
+            Self::BrokerLoggers(id) => write!(f, "the loggers of broker {id}"),
             Self::Applied(owner) => write!(f, "what was applied for {owner:?}"),
         }
     }

@@ -216,6 +216,7 @@ keys! {
         /// Format of the log on stderr.
         log_format: LogFormat = "log.format = pretty (string pretty|logfmt|json ketcd)";
         /// Level of the log: error, warn, info, debug, trace, or a filter such as info,ketcd::log=debug.
+        /// ketcd config set --loggers changes the levels of running brokers.
         log_level: String = "log.level = info (string not-empty ketcd)";
     }
 }

@@ -125,6 +125,8 @@ pub fn keep_first<T, K: Ord>(all: &mut Vec<T>, key: impl Fn(&T) -> K) {
 pub const RESOURCE_TOPIC: i8 = 2;
 /// Type code of brokers in requests about configurations.
 pub const RESOURCE_BROKER: i8 = 4;
+/// Type code of a broker's loggers in requests about configurations (KIP-412).
+pub const RESOURCE_BROKER_LOGGER: i8 = 8;
 /// Type code of groups in requests about configurations (KIP-848).
 pub const RESOURCE_GROUP: i8 = 32;
 
@@ -155,7 +157,8 @@ pub fn config_entity(
         RESOURCE_GROUP => Ok(ConfigEntity::Group(name.to_owned())),
         RESOURCE_APPLIED if !name.is_empty() => Ok(ConfigEntity::Applied(Applied::parse(name))),
         other => Err(ApiError::invalid(format!(
-            "resource type {other} has no configuration here: topics are 2, brokers 4, groups 32"
+            "resource type {other} has no configuration here: topics are 2, brokers 4, their loggers 8, \
+             groups 32"
         ))),
     }
 }

@@ -26,6 +26,7 @@ mod follower_fetching;
 mod groups;
 mod list_offsets;
 mod log_dirs;
+mod loggers;
 mod metadata;
 mod oauth;
 mod outage;

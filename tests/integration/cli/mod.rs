@@ -20,6 +20,7 @@ mod guesses;
 mod help;
 mod inputs;
 mod kafka_directories;
+mod loggers;
 mod loopback;
 mod perf;
 mod permissions;

@@ -17,6 +17,7 @@ mod history;
 mod identity;
 mod ipv6;
 mod log_dirs;
+mod log_levels;
 mod log_lines;
 mod lost_etcd;
 mod many_topics;

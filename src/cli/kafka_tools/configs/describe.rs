@@ -40,6 +40,7 @@ async fn names(cluster: &mut Cluster, part: &Part) -> Outcome<Vec<QuotaName>> {
             let ids = cluster.brokers().await?;
             Ok(ids.iter().map(|id| QuotaName::Is(id.to_string())).chain([QuotaName::Default]).collect())
         }
+        (None, EntityType::BrokerLoggers) => Err(Error::invalid("broker-loggers needs the id of a broker")),
         (None, _) => Err(Error::invalid("ketcd's version of this tool needs the name of the group")),
     }
 }
@@ -60,6 +61,7 @@ async fn values(
         Resource::Topic(_) => ConfigSource::Topic,
         Resource::Group(_) => ConfigSource::Group,
         Resource::Broker(_) => ConfigSource::Broker,
+        Resource::BrokerLoggers(_) => ConfigSource::BrokerLogger,
         _ => ConfigSource::AllBrokers,
     };
     result.configs.retain(|value| shows_all || value.config_source == own.code());
@@ -81,6 +83,7 @@ fn source_name(code: i8) -> &'static str {
         ConfigSource::Topic => "DYNAMIC_TOPIC_CONFIG",
         ConfigSource::Broker => "DYNAMIC_BROKER_CONFIG",
         ConfigSource::AllBrokers => "DYNAMIC_DEFAULT_BROKER_CONFIG",
+        ConfigSource::BrokerLogger => "DYNAMIC_BROKER_LOGGER_CONFIG",
         ConfigSource::Group => "DYNAMIC_GROUP_CONFIG",
         ConfigSource::Start => "STATIC_BROKER_CONFIG",
         ConfigSource::Default => "DEFAULT_CONFIG",

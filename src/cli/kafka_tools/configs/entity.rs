@@ -15,6 +15,7 @@ const DEFAULT: &str = "<default>";
 pub enum EntityType {
     Topics,
     Brokers,
+    BrokerLoggers,
     Groups,
     Users,
     Clients,
@@ -26,6 +27,7 @@ impl EntityType {
         match self {
             Self::Topics => "topic",
             Self::Brokers => "broker",
+            Self::BrokerLoggers => "broker-logger",
             Self::Groups => "group",
             Self::Users => "user",
             Self::Clients => "client",
@@ -38,13 +40,13 @@ impl EntityType {
     }
 
     pub fn resource(self, name: &QuotaName) -> Outcome<Resource> {
+        let broker =
+            |id: &str| id.parse().map_err(|_| Error::invalid(format!("{id:?} is not the id of a broker")));
         match (self, name) {
             (Self::Topics, QuotaName::Is(name)) => Ok(Resource::Topic(name.clone())),
             (Self::Groups, QuotaName::Is(name)) => Ok(Resource::Group(name.clone())),
-            (Self::Brokers, QuotaName::Is(id)) => id
-                .parse()
-                .map(Resource::Broker)
-                .map_err(|_| Error::invalid(format!("{id:?} is not the id of a broker"))),
+            (Self::Brokers, QuotaName::Is(id)) => broker(id).map(Resource::Broker),
+            (Self::BrokerLoggers, QuotaName::Is(id)) => broker(id).map(Resource::BrokerLoggers),
             (Self::Brokers, QuotaName::Default) => Ok(Resource::AllBrokers),
             _ => Err(Error::invalid(format!("there is no default {}", self.name()))),
         }
