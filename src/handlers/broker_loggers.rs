@@ -5,7 +5,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_base::telemetry::loggers::{Level, LevelChange, ROOT, parent};
+use ketcd_base::telemetry::loggers::{Level, LevelChange, ROOT, name_of, parent};
 use ketcd_base::telemetry::logging::LogLevel;
 use ketcd_base::types::shortened;
 use ketcd_broker::admin::configs::ConfigChange;
@@ -78,7 +78,7 @@ fn checked<'a>(
     let mut levels = Vec::new();
     for change in changes {
         let logger = change.name.as_str();
-        if !seen.insert(logger) {
+        if !seen.insert(name_of(logger)) {
             return Err(ApiError::invalid(format!("logger {logger} occurs twice in the request")));
         }
 
@@ -112,12 +112,14 @@ fn level_named(name: &str) -> Result<Level, ApiError> {
 }
 
 fn check_exists(logger: &str, loggers: &BTreeMap<String, Level>) -> Result<(), ApiError> {
-    if loggers.contains_key(logger) {
+    // Log lines and filters write a module with colons, so operators may do that here too.
+    let name = name_of(logger);
+    if loggers.contains_key(&name) {
         return Ok(());
     }
 
     // A log line names its module in full, which may be deeper than any logger.
-    let nearest = parent(logger, loggers.keys().map(String::as_str));
+    let nearest = parent(&name, loggers.keys().map(String::as_str));
     Err(invalid_config(&format!(
         "{} is not a logger: the nearest is {nearest}, and ketcd config describe --loggers --all lists all",
         quoted(logger)

@@ -99,7 +99,7 @@ impl Level {
 /// A logger and its new level. `None` undoes the earlier changes of that logger.
 pub type LevelChange<'a> = (&'a str, Option<Level>);
 
-/// The levels of all loggers.
+/// The levels of all loggers. The maps have the paths of modules as keys, as filters do.
 #[derive(Debug, Clone, Default)]
 pub(super) struct Levels {
     at_start: BTreeMap<String, Level>,
@@ -128,20 +128,27 @@ impl Levels {
         Ok(levels)
     }
 
+    /// Skips the changes of loggers that [`Levels::list`] does not have.
     pub fn change(&mut self, changes: &[LevelChange<'_>]) {
         for &(logger, level) in changes {
+            let module = self.modules().find(|module| name_of(module) == name_of(logger));
+            let Some(module) = module.map(str::to_owned) else { continue };
             match level {
-                Some(level) => self.changed.insert(logger.to_owned(), level),
-                None => self.changed.remove(logger),
+                Some(level) => self.changed.insert(module, level),
+                None => self.changed.remove(&module),
             };
         }
     }
 
-    /// Each logger with the level that applies to it. The filter at the start may name more than [`MODULES`].
+    /// The name of each logger, with the level that applies to it.
     pub fn list(&self) -> BTreeMap<String, Level> {
         let own = self.own();
-        let loggers = MODULES.iter().copied().chain([ROOT]).chain(self.at_start.keys().map(String::as_str));
-        loggers.map(|logger| (logger.to_owned(), level_in(&own, logger))).collect()
+        self.modules().map(|module| (name_of(module), level_in(&own, module))).collect()
+    }
+
+    /// The filter at the start may name more than [`MODULES`].
+    fn modules(&self) -> impl Iterator<Item = &str> {
+        MODULES.iter().copied().chain([ROOT]).chain(self.at_start.keys().map(String::as_str))
     }
 
     /// The filter that has these levels.
@@ -173,9 +180,14 @@ fn level_in(own: &BTreeMap<String, Level>, logger: &str) -> Level {
     nearest.map(|(_, level)| level).or_else(|| own.get(ROOT)).copied().unwrap_or(Level::Off)
 }
 
-/// The nearest of `loggers` above `logger`, or else [`ROOT`]. Apache Kafka has dots in its names.
+/// The name of a module as a logger, such as `ketcd.log`. Kafka's tool refuses a name with a colon.
+pub fn name_of(module: &str) -> String {
+    module.replace("::", ".")
+}
+
+/// The name of the nearest of `loggers` above `logger`, or else [`ROOT`].
 pub fn parent<'a>(logger: &str, loggers: impl IntoIterator<Item = &'a str>) -> &'a str {
-    let is_above = |name: &&str| logger.strip_prefix(*name).is_some_and(|rest| rest.starts_with([':', '.']));
+    let is_above = |name: &&str| logger.strip_prefix(*name).is_some_and(|rest| rest.starts_with('.'));
     loggers.into_iter().filter(is_above).max_by_key(|name| name.len()).unwrap_or(ROOT)
 }
 
@@ -206,8 +218,8 @@ mod tests {
     fn logger_inherits_from_the_nearest_one_with_a_level() {
         let levels = changed("info,ketcd::log=warn,h2=error", &[(ROOT, Some(Level::Debug))]).list();
 
-        assert_eq!(levels["ketcd::server"], Level::Debug);
-        assert_eq!(levels["ketcd::log::cleaner"], Level::Warn);
+        assert_eq!(levels["ketcd.server"], Level::Debug);
+        assert_eq!(levels["ketcd.log.cleaner"], Level::Warn);
         assert_eq!(levels["h2"], Level::Error);
         assert_eq!(changed("ketcd::log=debug", &[]).list()[ROOT], Level::Off);
     }
@@ -215,13 +227,13 @@ mod tests {
     #[test]
     fn undone_change_leaves_the_level_of_the_start() {
         let changes = [("ketcd::log", Some(Level::Trace)), ("ketcd::log", None)];
-        assert_eq!(changed("info,ketcd::log=warn", &changes).list()["ketcd::log"], Level::Warn);
+        assert_eq!(changed("info,ketcd::log=warn", &changes).list()["ketcd.log"], Level::Warn);
     }
 
     #[test]
     fn audit_logger_is_quieter_than_info_only_by_its_name_or_from_the_start() {
         let quiet = (ROOT, Some(Level::Error));
-        for logger in AUDIT {
+        for logger in &AUDIT.map(name_of) {
             assert_eq!(changed("info", &[quiet]).list()[logger], Level::Info);
             assert_eq!(changed("info", &[(logger, Some(Level::Warn))]).list()[logger], Level::Warn);
             assert_eq!(changed("warn", &[quiet]).list()[logger], Level::Error);

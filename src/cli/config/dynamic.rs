@@ -18,7 +18,7 @@ pub struct ResourceArgs {
     /// A group
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
-    /// The log levels of running brokers; the keys are root and modules such as ketcd::log
+    /// The log levels of running brokers; the keys are root and modules such as ketcd.log
     #[arg(long, conflicts_with_all = ["topic", "group"])]
     loggers: bool,
 }
@@ -59,7 +59,7 @@ Examples:
   ketcd config set log.retention.ms=3d
   ketcd config set --topic orders retention.ms=1h min.insync.replicas=2
   ketcd config set --group workers share.auto.offset.reset=earliest
-  ketcd config set --loggers --broker 1 ketcd::log=debug
+  ketcd config set --loggers --broker 1 ketcd.log=debug
 
 `ketcd config explain KEY` shows whether a key can change at run time. Set the other keys in the broker's \
 file.")]
@@ -79,7 +79,7 @@ pub struct SetArgs {
 Examples:
   ketcd config unset log.retention.ms
   ketcd config unset --broker 1 log.cleaner.threads
-  ketcd config unset --loggers ketcd::log")]
+  ketcd config unset --loggers ketcd.log")]
 pub struct UnsetArgs {
     /// Keys to remove, so that the broker's file or the default applies again
     #[arg(value_name = "KEY", required = true)]

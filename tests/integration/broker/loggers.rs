@@ -34,22 +34,19 @@ async fn loggers_have_the_levels_of_the_start_until_they_are_changed() {
     let broker = Broker::start_ephemeral(&["--log-level", "info,ketcd::log=warn,h2=off"]);
     let mut peer = broker.peer().await;
     let at_start = levels(&mut peer).await;
-    assert_eq!(
-        [&at_start["root"], &at_start["ketcd::log::cleaner"], &at_start["h2"]],
-        ["INFO", "WARN", "OFF"]
-    );
+    assert_eq!([&at_start["root"], &at_start["ketcd.log.cleaner"], &at_start["h2"]], ["INFO", "WARN", "OFF"]);
 
     let root = one(&mut peer, LOGGERS, "0", "root").await;
     assert_eq!((root.config_source, root.read_only, root.is_sensitive), (FROM_LOGGER, false, false));
     assert!(root.synonyms.is_empty());
 
     for level in ["FATAL", "ERROR", "WARN", "INFO", "DEBUG", "TRACE"] {
-        assert_eq!(set(&mut peer, "ketcd::log", level).await, 0);
+        assert_eq!(set(&mut peer, "ketcd.log", level).await, 0);
         let changed = levels(&mut peer).await;
-        assert_eq!([&changed["root"], &changed["ketcd::log::cleaner"]], ["INFO", level]);
+        assert_eq!([&changed["root"], &changed["ketcd.log.cleaner"]], ["INFO", level]);
     }
 
-    assert_eq!(alter(&mut peer, LOGGERS, "0", "ketcd::log", DELETE, Some("")).await, 0);
+    assert_eq!(alter(&mut peer, LOGGERS, "0", "ketcd.log", DELETE, Some("")).await, 0);
     assert_eq!(levels(&mut peer).await, at_start);
 }
 
@@ -58,19 +55,19 @@ async fn refused_or_only_validated_request_changes_no_level() {
     let broker = Broker::start_ephemeral(&[]);
     let mut peer = broker.peer().await;
     let before = levels(&mut peer).await;
-    let valid = ("ketcd::tier", SET, Some("TRACE"));
+    let valid = ("ketcd.tier", SET, Some("TRACE"));
     let long_name = "n".repeat(30_000);
 
     for (invalid, code) in [
-        (("ketcd::log", SET, Some("OFF")), INVALID_CONFIG),
-        (("ketcd::log", SET, Some("debug")), INVALID_CONFIG),
-        (("ketcd::log", SET, None), INVALID_REQUEST),
-        (("ketcd::log", APPEND, Some("INFO")), INVALID_REQUEST),
-        (("ketcd::log", SUBTRACT, Some("INFO")), INVALID_REQUEST),
-        (("ketcd::log", 9, Some("INFO")), INVALID_REQUEST),
+        (("ketcd.log", SET, Some("OFF")), INVALID_CONFIG),
+        (("ketcd.log", SET, Some("debug")), INVALID_CONFIG),
+        (("ketcd.log", SET, None), INVALID_REQUEST),
+        (("ketcd.log", APPEND, Some("INFO")), INVALID_REQUEST),
+        (("ketcd.log", SUBTRACT, Some("INFO")), INVALID_REQUEST),
+        (("ketcd.log", 9, Some("INFO")), INVALID_REQUEST),
         (("root", DELETE, None), INVALID_REQUEST),
         (("kafka.log.LogCleaner", SET, Some("INFO")), INVALID_CONFIG),
-        (("ketcd::lag", DELETE, None), INVALID_CONFIG),
+        (("ketcd.lag", DELETE, None), INVALID_CONFIG),
         (("ketcd=off,h2", SET, Some("INFO")), INVALID_CONFIG),
         ((long_name.as_str(), SET, Some("INFO")), INVALID_CONFIG),
         (valid, INVALID_REQUEST),

@@ -16,8 +16,8 @@ fn lines_of_a_new_topic(broker: &Broker, topic: &str) -> String {
     // Every change of levels is logged, so one without effect shows how far the log has been read.
     let mark = || {
         let from = broker.line_count();
-        run(broker, "config unset --loggers ketcd::web").ok();
-        broker.wait_for_line(from, "unset ketcd::web");
+        run(broker, "config unset --loggers ketcd.web").ok();
+        broker.wait_for_line(from, "unset ketcd.web");
     };
 
     mark();
@@ -52,8 +52,8 @@ fn quiet_log_keeps_its_audit_lines_until_their_logger_is_named_and_records_that(
     run(&broker, "config set --loggers root=fatal").ok();
     assert!(lines_of_a_new_topic(&broker, "audited").contains(CLUSTER_CHANGED));
 
-    run(&broker, "config set --loggers ketcd::metadata::handle=fatal").ok();
-    let line = broker.wait_for_line(0, "ketcd::metadata::handle=FATAL");
+    run(&broker, "config set --loggers ketcd.metadata.handle=fatal").ok();
+    let line = broker.wait_for_line(0, "ketcd.metadata.handle=FATAL");
     assert!(line.contains(LEVELS_CHANGED) && line.contains("ketcd-cli@127.0.0.1"), "{line}");
     assert!(!lines_of_a_new_topic(&broker, "unaudited").contains(CLUSTER_CHANGED));
 }
@@ -63,12 +63,12 @@ fn restart_returns_to_the_levels_of_the_settings() {
     let data = directory();
     let mut broker = Broker::dev(data.path(), &["--set", "log.level=info,ketcd::tier=error"]).started();
     let describe = |broker: &Broker| run(broker, "config describe --loggers -o plain").ok();
-    let at_start = "0\troot\tINFO\n0\tketcd::tier\tERROR\n";
+    let at_start = "0\troot\tINFO\n0\tketcd.tier\tERROR\n";
     assert_eq!(describe(&broker), at_start);
-    assert!(run(&broker, "config describe --loggers --all -o plain").ok().contains("0\tketcd::web\tINFO\n"));
+    assert!(run(&broker, "config describe --loggers --all -o plain").ok().contains("0\tketcd.web\tINFO\n"));
 
-    run(&broker, "config set --loggers ketcd::tier=info ketcd::web=debug").ok();
-    assert_eq!(describe(&broker), "0\troot\tINFO\n0\tketcd::web\tDEBUG\n");
+    run(&broker, "config set --loggers ketcd::tier=info ketcd.web=debug").ok();
+    assert_eq!(describe(&broker), "0\troot\tINFO\n0\tketcd.web\tDEBUG\n");
 
     broker.stop();
     broker.start();
@@ -80,7 +80,7 @@ fn errors_say_what_would_work() {
     let broker = Broker::start_ephemeral(&[]);
     for (command, hint) in [
         ("config set log.level=debug", "ketcd config set --loggers root=LEVEL"),
-        ("config set --loggers ketcd::broker::election::drain=debug", "nearest is ketcd::broker::election"),
+        ("config set --loggers ketcd::broker::election::drain=debug", "nearest is ketcd.broker.election"),
         ("config set --loggers root=loud", "ERROR, WARN, INFO"),
         ("config unset --loggers root", "set it to another one"),
         ("config set --loggers --broker 7 root=info", "list the brokers"),
@@ -100,8 +100,8 @@ fn stand_in_for_kafka_configs_changes_and_lists_loggers() {
         program::run(&line.split(' ').collect::<Vec<_>>()).ok()
     };
 
-    let altered = tool("--alter --entity-type broker-loggers --entity-name 0 --add-config ketcd::log=TRACE");
+    let altered = tool("--alter --entity-type broker-loggers --entity-name 0 --add-config ketcd.log=TRACE");
     assert_eq!(altered, "Completed updating config for broker-logger 0.\n");
     let described = tool("--describe --broker-logger 0");
-    assert!(described.contains("\n  ketcd::log=TRACE sensitive=false synonyms={}\n"), "{described}");
+    assert!(described.contains("\n  ketcd.log=TRACE sensitive=false synonyms={}\n"), "{described}");
 }

@@ -60,8 +60,8 @@ kafka-configs --alter --entity-type brokers --entity-default --add-config log.re
 kafka-configs --alter --broker 0 --add-config log.retention.ms=6000
 kafka-configs --describe --entity-type brokers
 kafka-configs --alter --entity-type broker-loggers --entity-name 0 --add-config \
-ketcd::log=WARN,ketcd::web=ERROR
-kafka-configs --alter --broker-logger 0 --delete-config ketcd::web
+ketcd.log=WARN,ketcd.web=ERROR
+kafka-configs --alter --broker-logger 0 --delete-config ketcd.web
 kafka-configs --alter --broker-logger 0 --add-config unknown=INFO
 kafka-configs --describe --broker-logger 0
 kafka-configs --alter --group g --add-config share.auto.offset.reset=earliest
