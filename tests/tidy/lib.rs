@@ -286,7 +286,8 @@ fn loggers_are_the_crates_that_log_and_some_of_their_modules() {
         list.lines().filter_map(|line| line.strip_prefix("    \"ketcd::")?.strip_suffix("\",")).collect();
 
     let logs = |source: &&Source| {
-        [" error!(", " warn!(", " info!(", " debug!("].iter().any(|call| source.text().contains(call))
+        let mut words = source.text().split([' ', ':', '(']);
+        words.any(|word| ["error!", "warn!", "info!", "debug!"].contains(&word))
     };
     let target = |source: &Source| Some(source.module().join("/").strip_prefix("src/")?.replace("base/", ""));
     let targets: Vec<String> = sources().filter(logs).filter_map(target).collect();
