@@ -1,8 +1,9 @@
 //! DescribeConfigs (key 32), v1-4. The effective configuration of topics, brokers and groups, with source,
 //! synonyms, type and documentation, all from the one registry of keys.
 //!
-//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 32
-//!   group, whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers ([`stored`]).
+//! - Resources: 2 topic; 4 broker (its own id, or the empty name for the cluster-wide dynamic values); 8 this
+//!   broker's loggers; 32 group, whether it exists or not; 99, only in ketcd: what `ketcd apply` remembers
+//!   ([`stored`]).
 
 use std::sync::Arc;
 
@@ -27,12 +28,13 @@ use ketcd_metadata::keys::Applied;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_resources::owners::stored;
 
+use super::broker_loggers;
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, handled};
 use super::dispatch::long_list::LongList;
 use super::dispatch::reply::{CloseReason, Reply};
 use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
-use super::dispatch::wire::{config_entity, keep_first, text};
+use super::dispatch::wire::{RESOURCE_BROKER_LOGGER, config_entity, keep_first, text};
 
 impl RawApi for DescribeConfigsRequest {
     const KEY: i16 = ApiKey::DescribeConfigs as i16;
@@ -84,6 +86,9 @@ async fn describe(
     resource: &DescribeConfigsResource,
     reports: &[ConfigRow],
 ) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
+    if resource.resource_type == RESOURCE_BROKER_LOGGER {
+        return loggers(context, access, resource);
+    }
     if let Some(report) = report_for_broker(context, access, resource) {
         return Ok(vec![report]);
     }
