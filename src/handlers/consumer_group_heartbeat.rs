@@ -8,6 +8,7 @@
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_base::types::{MaybeFuture, random};
 use ketcd_coordinator::group::command::{ConsumerHeartbeat, VisibleTopics};
+use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::consumer_group::{ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse};
 
 use super::dispatch::access::{Access, Operation};
@@ -20,7 +21,11 @@ impl Api for ConsumerGroupHeartbeat {
     fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         let mut topics = self.topic_names.iter().flatten();
         let sees_topics = topics.try_for_each(|topic| access.topic(Operation::Describe, topic));
-        let allowed = access.group(Operation::Read, &self.group).and(sees_topics);
+        let is_enabled = context.broker.broker_config().groups.consumer_protocol_enabled;
+        // The coordinator checks this too, but a client must also learn it while its group has no
+        // coordinator.
+        let enabled = if is_enabled { Ok(()) } else { Err(ErrorCode::UnsupportedVersion) };
+        let allowed = enabled.and(access.group(Operation::Read, &self.group)).and(sees_topics);
         self.client_id = client_id(&context);
         self.client_host = client_host(&context);
         if context.version == 0 {

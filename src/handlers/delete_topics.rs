@@ -41,7 +41,8 @@ impl AsyncApi for DeleteTopicsRequest {
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
         let check = |topic: &DeleteTopicState| {
-            let found = find(&image, &access, topic);
+            let found =
+                context.broker.admin.check_deletion_enabled().and_then(|()| find(&image, &access, topic));
             let existing = found.as_ref().ok().and_then(|id| image.topics.get(id));
             let counted = mutations.count(existing.map_or(0, |topic| topic.partitions.len()));
             check_once(&repeated, &(topic.name.clone(), topic.topic_id), "topic").and(counted).and(found)
@@ -116,6 +117,12 @@ fn find(image: &ClusterImage, access: &Access, asked: &DeleteTopicState) -> Resu
 
 /// Checks a permission on a topic. The permission Delete on the cluster replaces it.
 fn authorize(access: &Access, operation: Operation, topic: &str) -> Result<(), ErrorCode> {
+    // An ACL that hides the topic always protects it. In Kafka, it does not against a deletion by id, or
+    // against a client that may delete on the cluster.
+    if !access.quietly(|permissions| !permissions.is_topic_hidden(topic)) {
+        return access.topic(Operation::Describe, topic);
+    }
+
     let deletes_all = access.may(|permissions| permissions.whole_cluster(Operation::Delete));
     if deletes_all { Ok(()) } else { access.topic(operation, topic) }
 }

@@ -102,6 +102,23 @@ async fn describe(
     Ok(entries)
 }
 
+/// The requested loggers of this broker, with their levels as values.
+fn loggers(
+    context: &RequestContext,
+    access: &Access,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
+    let levels = broker_loggers::describe(context, access, &resource.resource_name)?;
+    let asked = levels.into_iter().filter(|(logger, _)| is_asked(resource, logger));
+    let entries = asked.map(|(logger, level)| {
+        DescribeConfigsResourceResult::default()
+            .with_name(text(logger))
+            .with_value(Some(text(level.name())))
+            .with_config_source(ConfigSource::BrokerLogger.code())
+    });
+    Ok(entries.collect())
+}
+
 /// The response to another broker's question, if `resource` is one: the name of its entry ends with an
 /// argument.
 fn report_for_broker(

@@ -81,12 +81,18 @@ impl Admin {
         Ok(self.cx.wait_until_applied(revision, deadline.remaining()).await?)
     }
 
+    /// Errors: TOPIC_DELETION_DISABLED if `delete.topic.enable` is off.
+    pub fn check_deletion_enabled(&self) -> Result<(), ApiError> {
+        if self.cx.broker_config().delete_topic_enable {
+            return Ok(());
+        }
+        let message = "topic deletion is disabled: set delete.topic.enable=true";
+        Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message))
+    }
+
     /// What a request to delete a topic writes; `None` if the topic is not in etcd.
     fn deletion_step(&self, image: &ClusterImage, id: TopicId) -> Result<Option<DeletionStep>, ApiError> {
-        if !self.cx.broker_config().delete_topic_enable {
-            let message = "topic deletion is disabled: set delete.topic.enable=true";
-            return Err(ApiError::new(ErrorCode::TopicDeletionDisabled, message));
-        }
+        self.check_deletion_enabled()?;
         let Some(topic) = image.topics.get(&id) else { return Ok(None) };
         if image.undo(id).is_some() {
             return Ok(Some(DeletionStep::EndUndo));

@@ -114,6 +114,14 @@ impl Permissions {
         self.allows_quietly(Operation::Describe, ResourceType::Topic, name)
     }
 
+    /// Whether an ACL denies the client to describe a topic.
+    pub fn is_topic_hidden(&self, name: &str) -> bool {
+        let acls = &self.image.acls;
+        !self.ask(|config, client| {
+            !config.denies(acls, client, Operation::Describe, ResourceType::Topic, name)
+        })
+    }
+
     /// Whether the client may do `operation` on the topic with this id. Returns true if no topic has the id:
     /// the handler then responds that the id is unknown.
     pub fn topic_by_id(&self, operation: Operation, id: TopicId) -> bool {

@@ -100,7 +100,10 @@ impl Deadline {
     /// The deadline of a request that starts now. With a `timeout` of zero, the client wants its changes to
     /// start, and does not want to wait for them.
     pub fn after(timeout: Duration) -> Self {
-        let now = Instant::now();
+        Self::counted_from(Instant::now(), timeout)
+    }
+
+    fn counted_from(now: Instant, timeout: Duration) -> Self {
         let start_time = if timeout.is_zero() { DEFAULT_TIMEOUT } else { timeout.max(START_TIME_MIN) };
         Self { ends: now + timeout, last_start: now + start_time }
     }
@@ -114,11 +117,15 @@ impl Deadline {
     ///
     /// Errors: REQUEST_TIMED_OUT if the element must not start any more.
     pub fn start_element(self) -> Result<Duration, ApiError> {
-        if Instant::now() > self.last_start {
+        self.start_element_at(Instant::now())
+    }
+
+    fn start_element_at(self, now: Instant) -> Result<Duration, ApiError> {
+        if now > self.last_start {
             let message = "the request timed out before the broker reached this part of it";
             return Err(ApiError::new(ErrorCode::RequestTimedOut, message));
         }
-        Ok(self.remaining())
+        Ok(self.ends.saturating_duration_since(now))
     }
 
     /// How long an element that has started may still wait.
@@ -131,20 +138,23 @@ impl Deadline {
 mod tests {
     use std::sync::atomic::{AtomicUsize, Ordering};
 
-    use tokio::time::sleep;
+    use tokio::sync::Notify;
+    use tokio::task::yield_now;
 
     use super::*;
 
     const SECOND: Duration = Duration::from_secs(1);
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn results_keep_their_order_and_few_elements_run_at_once() {
         let running = AtomicUsize::new(0);
         let most = AtomicUsize::new(0);
 
         let results = each(0..2_000, async |number: u32| {
             most.fetch_max(running.fetch_add(1, Ordering::Relaxed) + 1, Ordering::Relaxed);
-            sleep(SECOND * (7 - number % 7)).await;
+            for _ in number % 7..200 {
+                yield_now().await;
+            }
             running.fetch_sub(1, Ordering::Relaxed);
             number
         });
@@ -153,16 +163,17 @@ mod tests {
         assert_eq!(most.into_inner(), CONCURRENT_MAX);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn slow_element_does_not_delay_the_others() {
-        let began = Instant::now();
+    #[tokio::test]
+    async fn last_element_runs_while_the_first_one_still_waits() {
+        let last_has_run = Notify::new();
 
-        let ends = each(0..2_000, async |number: u32| {
-            sleep(if number == 0 { SECOND * 100 } else { SECOND }).await;
-            began.elapsed()
+        let results = each(0..2_000, async |number: u32| match number {
+            0 => last_has_run.notified().await,
+            1_999 => last_has_run.notify_one(),
+            _ => {}
         });
 
-        assert!(ends.await[1_999] < SECOND * 10);
+        assert_eq!(results.await.len(), 2_000);
     }
 
     #[tokio::test]
@@ -174,27 +185,21 @@ mod tests {
         assert_eq!(results.await, [vec![("a", 1), ("a", 2)], vec![], vec![("c", 3)]]);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn elements_that_all_wait_end_at_the_deadline_of_their_request() {
+    #[test]
+    fn element_gets_the_time_that_its_request_has_left_and_does_not_start_afterwards() {
         let began = Instant::now();
-        let deadline = Deadline::after(SECOND * 5);
+        let deadline = Deadline::counted_from(began, SECOND * 5);
 
-        let outcomes = each(0..10_000, async |_| {
-            let timeout = deadline.start_element()?;
-            sleep(timeout + Duration::from_millis(1)).await;
-            Ok::<_, ApiError>(())
-        });
-
-        assert_eq!(outcomes.await.iter().flatten().count(), CONCURRENT_MAX);
-        assert!(began.elapsed() < SECOND * 6);
+        assert_eq!(deadline.start_element_at(began + SECOND * 2), Ok(SECOND * 3));
+        let refusal = deadline.start_element_at(began + SECOND * 6).unwrap_err();
+        assert_eq!(refusal.code, ErrorCode::RequestTimedOut);
     }
 
-    #[tokio::test(start_paused = true)]
-    async fn request_with_a_timeout_of_zero_starts_its_elements_without_waiting() {
-        let deadline = Deadline::after(Duration::ZERO);
+    #[test]
+    fn request_with_a_timeout_of_zero_starts_its_elements_without_waiting() {
+        let began = Instant::now();
+        let deadline = Deadline::counted_from(began, Duration::ZERO);
 
-        sleep(SECOND * 10).await;
-
-        assert_eq!(deadline.start_element(), Ok(Duration::ZERO));
+        assert_eq!(deadline.start_element_at(began + SECOND * 10), Ok(Duration::ZERO));
     }
 }

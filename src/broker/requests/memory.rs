@@ -100,12 +100,12 @@ impl Demand {
 
 /// The memory that a request has got. Dropping it returns the memory.
 #[derive(Debug)]
-pub struct Reservation {
+pub struct ReservedMemory {
     held: HeldMemory,
     pub bytes: usize,
 }
 
-impl Reservation {
+impl ReservedMemory {
     /// Whether other requests may have to queue for this memory. Its holder must then not wait for long.
     pub const fn is_scarce(&self) -> bool {
         self.held.is_assured()
@@ -148,18 +148,18 @@ impl RequestMemory {
     }
 
     /// Reserves memory in the request's own part, if that has room.
-    pub fn try_reserve(&self, Demand { kind, bytes }: Demand) -> Option<Reservation> {
+    pub fn try_reserve(&self, Demand { kind, bytes }: Demand) -> Option<ReservedMemory> {
         let budget = if kind == RequestKind::Fetch { &self.fetches } else { &self.others };
         if bytes > budget.open_bytes() / SHARE_OF_ONE {
             return None;
         }
 
         let mut held = HeldMemory::new(Arc::clone(budget));
-        held.try_grow(bytes).then_some(Reservation { held, bytes })
+        held.try_grow(bytes).then_some(ReservedMemory { held, bytes })
     }
 
     /// Waits until the request has its memory, which must be at most [`RequestMemory::largest_bytes`].
-    pub async fn reserve(&self, demand: Demand) -> Reservation {
+    pub async fn reserve(&self, demand: Demand) -> ReservedMemory {
         let bytes = demand.bytes;
         // `held` keeps its place in the queue while the loop looks at the request's own part.
         let mut held = HeldMemory::new(Arc::clone(&self.others));
@@ -167,7 +167,7 @@ impl RequestMemory {
         loop {
             let assured = poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false));
             if tokio::time::timeout(RETRY_INTERVAL, assured).await.is_ok() {
-                return Reservation { held, bytes };
+                return ReservedMemory { held, bytes };
             }
             if let Some(reservation) = self.try_reserve(demand) {
                 return reservation;
@@ -196,7 +196,7 @@ mod tests {
         Demand::of(kind, &Checked { trailing_bytes: 0, elements, text_bytes: elements * name_bytes })
     }
 
-    fn until_full(memory: &RequestMemory, demand: Demand) -> Vec<Reservation> {
+    fn until_full(memory: &RequestMemory, demand: Demand) -> Vec<ReservedMemory> {
         std::iter::from_fn(|| memory.try_reserve(demand)).collect()
     }
 
@@ -234,7 +234,7 @@ mod tests {
         assert!(memory.reserve(fetch).await.is_scarce());
     }
 
-    #[tokio::test(start_paused = true)]
+    #[tokio::test]
     async fn request_that_queues_behind_the_largest_one_starts_when_its_own_part_has_room() {
         let memory = RequestMemory::new(32 * MIB);
         let produce = demand(RequestKind::Produce, 1_000, 10).unwrap();

@@ -12,7 +12,7 @@ use ketcd_base::types::{MaybeFuture, shortened};
 use ketcd_base::{error, info};
 use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::{Denied, Permissions};
-use ketcd_broker::requests::memory::Reservation;
+use ketcd_broker::requests::memory::ReservedMemory;
 use ketcd_config::ListenerConfig;
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
@@ -43,7 +43,7 @@ pub struct RequestContext {
     pub client_id: Option<StrBytes>,
     /// The memory of a large request. It is returned with the last clone of the context, so a handler keeps
     /// its context until the response is encoded.
-    pub memory: Option<Arc<Reservation>>,
+    pub memory: Option<Arc<ReservedMemory>>,
 }
 
 impl RequestContext {

@@ -266,6 +266,24 @@ impl AccessConfig {
         is_allowed || (!has_rules && self.allows_without_acls)
     }
 
+    /// Whether an ACL denies `operation` to `client`. That is more than the lack of an ACL that allows it.
+    pub fn denies(
+        &self,
+        acls: &Acls,
+        client: Client<'_>,
+        operation: Operation,
+        kind: ResourceType,
+        name: &str,
+    ) -> bool {
+        if self.superusers.contains(client.principal) {
+            return false;
+        }
+        let search = EntrySearch::new(client);
+        matching(acls, kind, name)
+            .into_iter()
+            .any(|entries| search.among(entries).any(|entry| entry.denies(operation)))
+    }
+
     /// Whether there can be a resource of this type on which `client` may do `operation`
     /// (`Authorizer.authorizeByResourceType`).
     pub fn allows_some(

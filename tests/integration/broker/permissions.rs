@@ -56,16 +56,29 @@ fn fetch_of(topics: [(&str, Uuid); 2]) -> FetchRequest {
 }
 
 #[tokio::test]
-async fn deletion_by_name_needs_describe_unless_the_client_may_delete_on_the_cluster() {
+async fn acl_that_denies_describe_protects_a_topic_from_every_deletion() {
     let secured = SecureBroker::start(&[]).await;
-    let hidden = topic(&mut secured.admin().await, "hidden").await.name;
-    secured.allow(USER, DELETE, TOPIC, &hidden).await;
-    secured.deny(USER, DESCRIBE, TOPIC, &hidden).await;
+    let hidden = topic(&mut secured.admin().await, "hidden").await;
+    secured.allow(USER, DELETE, TOPIC, &hidden.name).await;
+    secured.deny(USER, DESCRIBE, TOPIC, &hidden.name).await;
     let mut peer = connect(&secured.address("PLAINTEXT")).await;
-    assert_eq!(delete_by_name(&mut peer, &hidden).await, TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(delete_by_name(&mut peer, &hidden.name).await, TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(delete_by_id(&mut peer, hidden.id).await, (TOPIC_AUTHORIZATION_FAILED, None));
 
     secured.allow(USER, DELETE, CLUSTER, "kafka-cluster").await;
-    assert_eq!(delete_by_name(&mut peer, &hidden).await, 0);
+    assert_eq!(delete_by_name(&mut peer, &hidden.name).await, TOPIC_AUTHORIZATION_FAILED);
+    assert_eq!(delete_by_id(&mut peer, hidden.id).await, (TOPIC_AUTHORIZATION_FAILED, None));
+    secured.broker.stop().await;
+}
+
+#[tokio::test]
+async fn client_that_may_delete_on_the_cluster_needs_no_acl_on_the_topic() {
+    let secured = SecureBroker::start(&[]).await;
+    let topic = topic(&mut secured.admin().await, "any").await;
+    secured.allow(USER, DELETE, CLUSTER, "kafka-cluster").await;
+
+    let mut peer = connect(&secured.address("PLAINTEXT")).await;
+    assert_eq!(delete_by_name(&mut peer, &topic.name).await, 0);
     secured.broker.stop().await;
 }
 
@@ -93,7 +106,6 @@ async fn deletion_by_id_needs_delete_and_its_refusal_names_only_a_topic_that_the
     assert_eq!(delete_by_name(&mut peer, &topic.name).await, TOPIC_AUTHORIZATION_FAILED);
 
     secured.allow(USER, DELETE, TOPIC, &topic.name).await;
-    secured.deny(USER, DESCRIBE, TOPIC, &topic.name).await;
     assert_eq!(delete_by_id(&mut peer, topic.id).await, (0, name));
     secured.broker.stop().await;
 }

@@ -247,6 +247,9 @@ async fn deletion_can_be_disabled() {
     let response = peer.call_at(&request, 6).await.unwrap();
     assert_eq!(response.responses[0].error_code, TOPIC_DELETION_DISABLED);
     assert!(exists(&mut peer, &topic.name).await);
+
+    let request = delete(vec![DeleteTopicState::default().with_name(Some(named("missing")))]);
+    assert_eq!(peer.call_at(&request, 6).await.unwrap().responses[0].error_code, TOPIC_DELETION_DISABLED);
     broker.stop().await;
 }
 

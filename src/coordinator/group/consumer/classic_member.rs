@@ -33,9 +33,8 @@ impl ConsumerGroup {
             self.join_empty(context, request, ticket);
             return;
         }
-        let member = request.member.clone();
         let response = self.try_join(context, request);
-        let response = response.unwrap_or_else(|error| JoinGroupResponse::refused(error, member));
+        let response = response.unwrap_or_else(|error| JoinGroupResponse::refused(error, Name::default()));
         context.respond(ticket, Response::Join(response));
     }
 

@@ -1,5 +1,7 @@
 //! Sends the largest request that the broker admits, for each array of each API in the registry. The broker
 //! may grow by twice `queued.max.request.bytes` and one response, and must serve another client meanwhile.
+//!
+//! `KETCD_API=CreateTopics` limits the tests that go through the registry to one API.
 
 use std::io::{Read, Write};
 use std::net::TcpStream;
@@ -158,18 +160,29 @@ impl Sample {
     }
 }
 
-/// Returns a line for each request with which the broker grew too much.
-fn excesses_of(key: i16, version: i16, client: Client) -> Vec<String> {
+fn fillings(key: i16, client: Client) -> Vec<Filling> {
+    let mut fillings = vec![Filling::Repeated, Filling::Distinct];
+    // These APIs cannot only validate. The names that they store are metadata, and not memory of the request.
+    if client == Client::Allowed && matches!(apis::name(key), "CreateAcls" | "AlterUserScramCredentials") {
+        return fillings;
+    }
+
+    fillings.push(Filling::LongNames(8_000));
+    if is_long() {
+        fillings.push(Filling::LongNames(240));
+    }
+    fillings
+}
+
+/// Describes the first request with which the broker grew too much.
+fn excess_of(key: i16, version: i16, client: Client) -> Option<String> {
     let target = Target::with_small_budget(client, &[]);
     let sample = target.sample(key, version);
     let bystander = target.bystander();
     let before = target.reset_peak();
     let mut largest_response = 0;
 
-    let mut fillings = vec![Filling::Repeated, Filling::Distinct, Filling::LongNames(8_000)];
-    if is_long() {
-        fillings.push(Filling::LongNames(240));
-    }
+    let fillings = fillings(key, client);
     for array in sample.body.arrays() {
         for filling in &fillings {
             let case = format!("{} v{version}, {}, {filling:?}, {client:?}", apis::name(key), array.name);
@@ -186,12 +199,12 @@ fn excesses_of(key: i16, version: i16, client: Client) -> Vec<String> {
             );
             if grown > 2 * BUDGET_BYTES + largest_response {
                 bystander.stop();
-                return vec![format!("{case}: {} MiB", grown / MIB)];
+                return Some(format!("{case}: {} MiB", grown / MIB));
             }
         }
     }
     bystander.stop();
-    Vec::new()
+    None
 }
 
 fn assert_that_no_api_exceeds_the_budget(client: Client) {
@@ -207,7 +220,7 @@ fn assert_that_no_api_exceeds_the_budget(client: Client) {
         }
         let api = apis::api(endpoint.key).unwrap();
         for version in versions.into_iter().filter(|version| Body::has_arrays(api, *version)) {
-            excesses.extend(excesses_of(endpoint.key, version, client));
+            excesses.extend(excess_of(endpoint.key, version, client));
         }
     }
     assert!(excesses.is_empty(), "the broker grew too much:\n{}", excesses.join("\n"));
@@ -264,7 +277,9 @@ fn request_that_cannot_fit_closes_its_connection_and_the_log_names_the_setting()
 
 #[test]
 fn request_that_waits_for_memory_is_not_overtaken_and_delays_no_other_client() {
-    let target = Target::with_small_budget(Client::Allowed, &["group.initial.rebalance.delay.ms=600000"]);
+    let mut target =
+        Target::with_small_budget(Client::Allowed, &["group.initial.rebalance.delay.ms=6000000"]);
+    target.subject.changes = true;
     let node = &target.broker.node;
     let join = target.sample(JOIN_GROUP, 3);
     let produce = target.sample(0, 9);
@@ -274,7 +289,7 @@ fn request_that_waits_for_memory_is_not_overtaken_and_delays_no_other_client() {
     let first_end = end_offset();
 
     // A JoinGroup request holds its memory until its group has formed.
-    let holder = target.send(&join.largest(&join.body.arrays()[0], Filling::Distinct));
+    let holder = target.send(&join.largest(&join.body.arrays()[0], Filling::Repeated));
     eventually_blocking("it holds the memory", || node.metric("ketcd_broker_request_memory_bytes") > 16e6);
     let requests = [
         produce.frame(partitions, 10_000, Filling::Distinct),
