@@ -141,6 +141,7 @@ impl Acceptor {
             fetch_rotation: FetchRotation::default(),
             is_librdkafka: false.into(),
             awaits_memory: false.into(),
+            is_of_broker: false.into(),
             login: identify::before_handshake(&self.listener.identification),
         });
         let Some(runtime) = self.runtimes.least_loaded() else { return };

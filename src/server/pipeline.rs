@@ -14,7 +14,6 @@ use ketcd_base::telemetry::metrics::{self, Flow};
 use ketcd_handlers::{CloseReason, Concurrency, Response};
 use ketcd_protocol::messages::fetch_response::FETCH_KEY;
 
-use super::budget::large_responses::LargeResponses;
 use super::outgoing::{Destination, Outgoing};
 use super::pending::{Panicked, PendingResponses, RequestFrame};
 
@@ -145,16 +144,17 @@ impl Pipeline {
         self.pending.push(number, api_key, frame, response);
     }
 
-    /// Polls the responses. Returns the size of the frames that are no longer needed.
+    /// Polls the responses, and passes each that is ready through `admit`. Returns the size of the frames
+    /// that are no longer needed.
     pub(super) fn poll_responses(
         &mut self,
         cx: &mut Context<'_>,
-        large: &LargeResponses,
+        admit: impl Fn(Response) -> Result<Response, CloseReason>,
     ) -> Result<usize, Panicked> {
         let mut frame_bytes_done = 0;
         while let Some(done) = self.pending.take_ready(cx)? {
             frame_bytes_done += done.frame_bytes;
-            self.fill_slot(done.number, done.response.and_then(|response| large.admit(response)));
+            self.fill_slot(done.number, done.response.and_then(&admit));
         }
         Ok(frame_bytes_done)
     }
@@ -276,7 +276,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         let mut out = Vec::new();
         let mut allowance = WRITE_BYTES_MAX;
-        pipeline.poll_responses(&mut cx, &LargeResponses::new(usize::MAX)).unwrap();
+        pipeline.poll_responses(&mut cx, Ok).unwrap();
         pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
         String::from_utf8(out).unwrap()
     }
@@ -332,7 +332,7 @@ mod tests {
             Box::pin(async { panic!("boom {}", 1) }),
         );
         let mut cx = Context::from_waker(Waker::noop());
-        let panicked = pipeline.poll_responses(&mut cx, &LargeResponses::new(usize::MAX)).unwrap_err();
+        let panicked = pipeline.poll_responses(&mut cx, Ok).unwrap_err();
         assert_eq!(panicked, Panicked { api_key: 7, message: "boom 1".into() });
     }
 

@@ -23,12 +23,17 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::Request as _;
 use ketcd_base::types::memory::{HeldMemory, MemoryBudget};
 use ketcd_protocol::guard::Checked;
+use ketcd_protocol::messages::classic_group::SyncGroup;
+use ketcd_protocol::messages::consumer_group::ConsumerGroupHeartbeat;
 use ketcd_protocol::messages::fetch_response::FETCH_KEY;
+use ketcd_protocol::messages::offsets::OffsetCommit;
 use ketcd_protocol::messages::produce::PRODUCE_KEY;
-use ketcd_protocol::messages::share_fetch::ShareFetch;
+use ketcd_protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
+use ketcd_protocol::messages::transactions::TxnOffsetCommit;
 use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::elements::CONCURRENT_MAX;
@@ -60,8 +65,8 @@ const RETRY_INTERVAL: Duration = Duration::from_millis(10);
 pub enum RequestKind {
     /// Fetch and ShareFetch may wait a long time.
     Fetch,
-    /// Produce starts all its appends at once, without a future for each.
-    Produce,
+    /// Applications send these requests all the time. Their handlers have no future for each element.
+    Routine,
     Other,
 }
 
@@ -70,7 +75,13 @@ impl RequestKind {
     pub const fn of(api_key: i16) -> Self {
         match api_key {
             FETCH_KEY | ShareFetch::KEY => Self::Fetch,
-            PRODUCE_KEY => Self::Produce,
+            PRODUCE_KEY
+            | MetadataRequest::KEY
+            | OffsetCommit::KEY
+            | TxnOffsetCommit::KEY
+            | SyncGroup::KEY
+            | ConsumerGroupHeartbeat::KEY
+            | ShareAcknowledge::KEY => Self::Routine,
             _ => Self::Other,
         }
     }
@@ -220,7 +231,7 @@ mod tests {
         let _largest = memory.reserve(largest).await;
         let _fetches = until_full(&memory, demand(RequestKind::Fetch, 100, 10).unwrap());
 
-        assert!(memory.try_reserve(demand(RequestKind::Produce, 1_000, 10).unwrap()).is_some());
+        assert!(memory.try_reserve(demand(RequestKind::Routine, 1_000, 10).unwrap()).is_some());
     }
 
     #[tokio::test]
@@ -237,7 +248,7 @@ mod tests {
     #[tokio::test]
     async fn request_that_queues_behind_the_largest_one_starts_when_its_own_part_has_room() {
         let memory = RequestMemory::new(32 * MIB);
-        let produce = demand(RequestKind::Produce, 1_000, 10).unwrap();
+        let produce = demand(RequestKind::Routine, 1_000, 10).unwrap();
         let _largest = memory.reserve(Demand { bytes: memory.largest_bytes(), ..produce }).await;
         let earlier = until_full(&memory, produce);
 

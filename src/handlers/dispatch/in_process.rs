@@ -66,6 +66,7 @@ fn connection(broker: &Broker, login: Login, address: IpAddr) -> Connection {
         fetch_rotation: FetchRotation::default(),
         is_librdkafka: false.into(),
         awaits_memory: false.into(),
+        is_of_broker: false.into(),
         login,
     }
 }

@@ -65,6 +65,13 @@ impl LongList {
         element: impl Encodable,
         error_code: i16,
     ) -> Result<(), CloseReason> {
+        // The turn is taken before the next element, so that a response with one large element never waits.
+        // Brokers send each other their reports that way.
+        let reserved_bytes = context.memory.as_ref().map_or(0, |memory| memory.bytes);
+        if self.pieces_bytes > reserved_bytes && self.turn.is_none() {
+            self.turn = Some(context.broker.request_memory.turn_for_large_response().await);
+        }
+
         let encoded = element.encode(&mut self.last_piece, context.version);
         encoded.map_err(|cause| unencodable(self.api_key, context, cause))?;
         self.length += 1;
@@ -73,22 +80,17 @@ impl LongList {
         }
 
         if self.last_piece.len() >= PIECE_BYTES {
-            self.begin_piece(context).await;
+            self.begin_piece();
         }
         let_others_run().await;
         Ok(())
     }
 
-    async fn begin_piece(&mut self, context: &RequestContext) {
+    fn begin_piece(&mut self) {
         // The copy has no spare capacity, and the buffer is used again.
         self.pieces.push(Bytes::copy_from_slice(&self.last_piece));
         self.pieces_bytes += self.last_piece.len();
         self.last_piece.clear();
-
-        let reserved_bytes = context.memory.as_ref().map_or(0, |memory| memory.bytes);
-        if self.pieces_bytes > reserved_bytes && self.turn.is_none() {
-            self.turn = Some(context.broker.request_memory.turn_for_large_response().await);
-        }
     }
 
     /// Returns the whole response. The client must wait for `pause` before its next request.

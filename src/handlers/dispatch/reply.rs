@@ -33,6 +33,9 @@ pub struct Connection {
     /// Its latest request waits for memory, and has not reached its handler. The server starts no later
     /// request meanwhile, because that one would overtake it.
     pub awaits_memory: AtomicBool,
+    /// The client is another broker. Clients that use up the memory for requests and responses must not stop
+    /// replication, so those limits do not apply to this connection.
+    pub is_of_broker: AtomicBool,
     /// Who the client is.
     pub login: Login,
 }

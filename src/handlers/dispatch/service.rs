@@ -76,6 +76,9 @@ impl BrokerService {
         if let Some(to) = relay::destination(&context, key) {
             return Ok(relay::forward(context, to, key, body));
         }
+        if !connection.is_of_broker.load(Ordering::Relaxed) && is_from_broker(&context) {
+            connection.is_of_broker.store(true, Ordering::Relaxed);
+        }
         match Demand::of(RequestKind::of(key), &checked) {
             None => (endpoint.call)(context, body),
             Some(demand) => call_with_memory(endpoint, context, body, demand, checked),
@@ -93,7 +96,8 @@ fn call_with_memory(
 ) -> Result<Reply, CloseReason> {
     let broker = Arc::clone(&context.broker);
     let decoded_bytes_max = MemoryPool::DecodedRequest.of(broker.broker_config().memory_limit_bytes);
-    if is_from_broker(&context) && checked.memory_bytes() <= decoded_bytes_max {
+    if context.connection.is_of_broker.load(Ordering::Relaxed) && checked.memory_bytes() <= decoded_bytes_max
+    {
         return (endpoint.call)(context, body);
     }
 

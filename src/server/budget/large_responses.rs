@@ -29,9 +29,9 @@ impl LargeResponses {
     /// Counts `response` until it is sent. The response that exceeds the limit is still admitted, so that a
     /// response of any size can be sent.
     #[inline]
-    pub(crate) fn admit(&self, mut response: Response) -> Result<Response, CloseReason> {
+    pub(crate) fn admit(&self, mut response: Response, is_for_broker: bool) -> Result<Response, CloseReason> {
         let bytes = response.size_bytes().saturating_sub(response.exempt_bytes);
-        if bytes < LARGE_BYTES {
+        if bytes < LARGE_BYTES || is_for_broker {
             return Ok(response);
         }
 
@@ -62,21 +62,22 @@ mod tests {
     #[test]
     fn large_response_is_refused_until_earlier_ones_are_sent() {
         let responses = LargeResponses::new(MIB);
-        let unsent = responses.admit(response(2 * MIB)).unwrap();
+        let unsent = responses.admit(response(2 * MIB), false).unwrap();
 
         let refusal = CloseReason::ResponsesUnread { bytes: MIB, unsent_bytes: 2 * MIB };
-        assert_eq!(responses.admit(response(MIB)).unwrap_err(), refusal);
+        assert_eq!(responses.admit(response(MIB), false).unwrap_err(), refusal);
 
         drop(unsent);
-        assert!(responses.admit(response(MIB)).is_ok());
+        assert!(responses.admit(response(MIB), false).is_ok());
     }
 
     #[test]
-    fn small_responses_and_fetched_records_always_pass() {
+    fn small_responses_fetched_records_and_responses_for_brokers_always_pass() {
         let responses = LargeResponses::new(MIB);
-        let _unsent = responses.admit(response(2 * MIB)).unwrap();
+        let _unsent = responses.admit(response(2 * MIB), false).unwrap();
 
-        assert!(responses.admit(response(1_000)).is_ok());
-        assert!(responses.admit(Response { exempt_bytes: MIB, ..response(MIB + 1_000) }).is_ok());
+        assert!(responses.admit(response(1_000), false).is_ok());
+        assert!(responses.admit(response(MIB), true).is_ok());
+        assert!(responses.admit(Response { exempt_bytes: MIB, ..response(MIB + 1_000) }, false).is_ok());
     }
 }

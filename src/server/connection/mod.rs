@@ -19,7 +19,7 @@ use bytes::Bytes;
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_base::telemetry::metrics::{self, Flow};
 use ketcd_base::types::memory::HeldMemory;
-use ketcd_handlers::{Concurrency, Connection, Reply};
+use ketcd_handlers::{CloseReason, Concurrency, Connection, Reply, Response};
 use ketcd_security::stream::{self, Stream};
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::WaitForCancellationFutureOwned;
@@ -123,6 +123,12 @@ struct Arrived {
     memory: Option<HeldMemory>,
 }
 
+/// Counts a response that is ready against the limit for large responses.
+#[inline]
+fn admit(shared: &ServerState, connection: &Connection, response: Response) -> Result<Response, CloseReason> {
+    shared.large_responses.admit(response, connection.is_of_broker.load(Ordering::Relaxed))
+}
+
 /// The state of one connection's task.
 pub(super) struct ConnectionTask {
     shared: Arc<ServerState>,
@@ -223,7 +229,8 @@ impl ConnectionTask {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
 
-            match self.pipeline.poll_responses(cx, &self.shared.large_responses) {
+            match self.pipeline.poll_responses(cx, |response| admit(&self.shared, &self.connection, response))
+            {
                 Ok(frames_bytes) => self.release_frames(frames_bytes),
                 Err(panicked) => return Poll::Ready(CloseEvent::panicked(&panicked)),
             }
@@ -398,7 +405,7 @@ impl ConnectionTask {
         let service = &self.shared.service;
         let connection = &self.connection;
         let call = || match service.call(connection, frame) {
-            Reply::Ready(Ok(response)) => Reply::Ready(self.shared.large_responses.admit(response)),
+            Reply::Ready(Ok(response)) => Reply::Ready(admit(&self.shared, connection, response)),
             reply => reply,
         };
         match std::panic::catch_unwind(AssertUnwindSafe(call)) {
