@@ -121,7 +121,8 @@ fn check_exists(logger: &str, loggers: &BTreeMap<String, Level>) -> Result<(), A
     // A log line names its module in full, which may be deeper than any logger.
     let nearest = parent(&name, loggers.keys().map(String::as_str));
     Err(invalid_config(&format!(
-        "{} is not a logger: the nearest is {nearest}, and ketcd config describe --loggers --all lists all",
+        "{} is not a logger: the logger above it is {nearest}, and ketcd config describe --loggers --all \
+         lists all",
         quoted(logger)
     )))
 }

@@ -23,6 +23,8 @@ use super::dispatch::outcome::{check_once, timeout};
 use super::dispatch::quotas::MutationQuota;
 use super::dispatch::wire::{repeated, topic_name};
 
+/// Earlier versions lack the error TOPIC_DELETION_DISABLED (KIP-322).
+const FIRST_VERSION_WITH_DELETION_DISABLED: i16 = 3;
 /// In earlier versions, a client above its mutation quota is throttled but not refused (KIP-599).
 const FIRST_VERSION_WITH_QUOTAS: i16 = 5;
 
@@ -41,8 +43,7 @@ impl AsyncApi for DeleteTopicsRequest {
         let mut mutations = MutationQuota::new(&context, FIRST_VERSION_WITH_QUOTAS);
         let image = context.broker.image();
         let check = |topic: &DeleteTopicState| {
-            let found =
-                context.broker.admin.check_deletion_enabled().and_then(|()| find(&image, &access, topic));
+            let found = check_enabled(&context).and_then(|()| find(&image, &access, topic));
             let existing = found.as_ref().ok().and_then(|id| image.topics.get(id));
             let counted = mutations.count(existing.map_or(0, |topic| topic.partitions.len()));
             check_once(&repeated, &(topic.name.clone(), topic.topic_id), "topic").and(counted).and(found)
@@ -58,6 +59,14 @@ impl AsyncApi for DeleteTopicsRequest {
         let response = DeleteTopicsResponse::default().with_responses(results);
         response.with_throttle_time_ms(mutations.throttle_time_ms())
     }
+}
+
+fn check_enabled(context: &RequestContext) -> Result<(), ApiError> {
+    let enabled = context.broker.admin.check_deletion_enabled();
+    if context.version >= FIRST_VERSION_WITH_DELETION_DISABLED {
+        return enabled;
+    }
+    enabled.map_err(|error| ApiError { code: ErrorCode::InvalidRequest, ..error })
 }
 
 fn result(

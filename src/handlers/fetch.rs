@@ -173,8 +173,8 @@ fn requested_partitions(request: &FetchRequest, uses_ids: bool) -> (Vec<FetchPar
 
 /// How long a fetch request of this size waits at most.
 pub(super) fn max_wait(context: &RequestContext, max_wait_ms: i32, size_bytes: usize) -> Duration {
-    let has_scarce_memory = context.memory.as_ref().is_some_and(|memory| memory.is_scarce());
-    let limit = if size_bytes > SMALL_REQUEST_BYTES || has_scarce_memory { WAIT_MAX_LARGE } else { WAIT_MAX };
+    let limit =
+        if size_bytes > SMALL_REQUEST_BYTES || context.memory.is_scarce { WAIT_MAX_LARGE } else { WAIT_MAX };
     timeout(max_wait_ms).min(limit)
 }
 

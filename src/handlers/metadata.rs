@@ -68,7 +68,8 @@ type Encoded = Result<Body, CloseReason>;
 
 fn handle(mut request: MetadataRequest, context: RequestContext, access: Access) -> MaybeFuture<Encoded> {
     if let Some(topics) = &mut request.topics {
-        keep_first(topics, |topic| (topic.name.clone(), topic.topic_id));
+        // The name beside an id is ignored, so it must not make two elements different.
+        keep_first(topics, |topic| TopicId::new(topic.topic_id).ok_or_else(|| topic.name.clone()));
     }
     let image = context.broker.cx.image_for_clients();
     let query = Query { context: &context, access: &access, request: &request, image: &image };

@@ -20,7 +20,7 @@ const SMALL_READ_BYTES: usize = 64 << 10;
 /// waiting fetch does not hold a whole read.
 const LARGE_FRAME_BYTES: usize = 16 << 10;
 
-/// Up to this length a frame is allocated in one piece. Longer ones from an unknown client grow as their
+/// Up to this length a frame may be allocated in one piece. Longer ones from an unknown client grow as their
 /// bytes arrive (rule X2).
 const TRUSTED_BYTES: usize = 64 << 10;
 
@@ -116,12 +116,29 @@ impl FrameReader {
 
         if length >= LARGE_FRAME_BYTES && self.arrived.len() >= HEAD_BYTES {
             self.arrived.advance(PREFIX_BYTES);
-            let mut buffer = BytesMut::with_capacity(length.min(self.trusted_bytes));
-            buffer.extend_from_slice(&self.arrived);
+            // The frame may now wait for memory, so its buffer has only what has arrived.
+            let buffer = BytesMut::from(self.arrived.as_ref());
             self.arrived = BytesMut::new();
             self.large = Some(PartialFrame { buffer, length });
         }
         None
+    }
+
+    /// Whether the peer has sent a frame of `length` before, and so will probably send all of this one.
+    pub(super) const fn trusts(&self, length: usize) -> bool {
+        length <= self.trusted_bytes
+    }
+
+    /// Gives the long frame a buffer for all its bytes, so that it is not copied while it grows. Call this
+    /// only when the budget covers the whole frame.
+    pub(super) fn allocate_whole(&mut self) {
+        if let Some(PartialFrame { buffer, length }) = &mut self.large
+            && buffer.capacity() < *length
+        {
+            let mut whole = BytesMut::with_capacity(*length);
+            whole.extend_from_slice(buffer);
+            *buffer = whole;
+        }
     }
 
     /// Receives available data, up to a suitable buffer size, and of a long frame up to `bytes_max`. 0 bytes:
@@ -135,7 +152,7 @@ impl FrameReader {
         if let Some(PartialFrame { buffer, length }) = &mut self.large {
             let missing = length.saturating_sub(buffer.len());
             if buffer.len() == buffer.capacity() {
-                buffer.reserve(missing.min(buffer.len()));
+                buffer.reserve(missing.min(buffer.len().max(TRUSTED_BYTES)));
             }
             return poll_read(cx, stream, buffer, missing.min(bytes_max));
         }
@@ -279,6 +296,20 @@ mod tests {
             assert!(buffer.capacity() <= (2 * buffer.len()).max(TRUSTED_BYTES));
         }
         assert_eq!(reader.large.as_ref().unwrap().buffer.len(), 2 + (5 << 20));
+    }
+
+    #[test]
+    fn frame_of_a_trusted_length_allocates_nothing_before_the_budget_covers_it() {
+        let length = 10 << 20;
+        let mut reader = FrameReader { trusted_bytes: length, ..FrameReader::new() };
+        reader.arrived.extend_from_slice(&u32::try_from(length).unwrap().to_be_bytes());
+        reader.arrived.extend_from_slice(&[0; 2]);
+
+        assert!(reader.take(length).is_none());
+        assert!(reader.large.as_ref().unwrap().buffer.capacity() < 100);
+
+        reader.allocate_whole();
+        assert_eq!(reader.large.as_ref().unwrap().buffer.capacity(), length);
     }
 
     #[test]

@@ -69,6 +69,9 @@ pub(super) struct Pipeline {
     waiting_memory_bytes: usize,
     /// Memory of the responses added to `outgoing` since it was last empty.
     outgoing_memory_bytes: usize,
+    /// Whether a response that [holds memory](Response::holds_memory) was added to `outgoing` since it was
+    /// last empty.
+    holds_memory: bool,
 }
 
 impl Pipeline {
@@ -85,6 +88,10 @@ impl Pipeline {
     /// Maximum memory of the unsent responses.
     pub(super) const fn memory_bytes(&self) -> usize {
         self.waiting_memory_bytes + self.outgoing_memory_bytes
+    }
+
+    pub(super) const fn holds_memory(&self) -> bool {
+        self.holds_memory
     }
 
     /// Whether a request may start while earlier ones are not answered.
@@ -216,6 +223,7 @@ impl Pipeline {
             self.waiting_memory_bytes -= memory_bytes;
             self.outgoing_memory_bytes += memory_bytes;
 
+            self.holds_memory |= response.holds_memory;
             self.outgoing.push(response);
             self.slots.pop_front();
             self.first_number += 1;
@@ -234,6 +242,7 @@ impl Pipeline {
             self.queue_ready(now);
             if !self.has_outgoing() {
                 self.outgoing_memory_bytes = 0;
+                self.holds_memory = false;
                 self.outgoing.release_unused_memory();
                 return Ok(Written::All);
             }

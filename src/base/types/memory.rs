@@ -196,6 +196,13 @@ impl HeldMemory {
         }
     }
 
+    /// Returns all but `bytes` of an assured piece. Its holder must not need more afterwards.
+    pub fn shrink_assured_to(&mut self, bytes: usize) {
+        if let Some(piece) = &mut self.assured {
+            drop(piece.split(piece.num_permits().saturating_sub(bytes)));
+        }
+    }
+
     /// Bytes that were taken in steps.
     pub const fn open_bytes(&self) -> usize {
         self.open_bytes

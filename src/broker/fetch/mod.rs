@@ -245,8 +245,9 @@ impl Fetch<'_> {
     /// Whether a consumer waits for its other partitions, although some are unknown or denied. Such errors
     /// can last, and some clients repeat the fetch without a pause.
     ///
-    /// As in Kafka, the fetch ends if it has no other partition, or if a partition is deleted during the
-    /// wait.
+    /// As in Kafka, the fetch ends if a partition is deleted during the wait. Kafka also ends each fetch that
+    /// has no other partition. Here only the first such fetch of a connection ends at once: its client learns
+    /// of the error without delay, and cannot spin afterwards.
     #[cold]
     fn waits_despite_errors(&mut self, session: Option<&SessionFetch>, fetched: &[Fetched]) -> bool {
         let has_other_reason = fetched.iter().any(|one| one.is_due() && !one.is_unknown_or_denied());
@@ -262,7 +263,10 @@ impl Fetch<'_> {
         if !has_waited {
             self.tolerated_errors = errors;
         }
-        errors < partitions && errors <= self.tolerated_errors
+        if errors > self.tolerated_errors {
+            return false;
+        }
+        errors < partitions || self.params.pace.is_some_and(FetchPace::note_entire_failure)
     }
 
     /// Whether a follower needs new offsets immediately: DeleteRecords waits for its log start, and its

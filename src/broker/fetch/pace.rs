@@ -33,11 +33,19 @@ const PAUSE_MAX: Duration = Duration::from_millis(25);
 pub struct FetchPace {
     earliest: Mutex<Option<Instant>>,
     are_cores_full: Arc<AtomicBool>,
+    /// The connection has had a fetch whose partitions were all unknown or denied.
+    has_failed_entirely: AtomicBool,
 }
 
 impl FetchPace {
     pub const fn new(are_cores_full: Arc<AtomicBool>) -> Self {
-        Self { earliest: Mutex::new(None), are_cores_full }
+        Self { earliest: Mutex::new(None), are_cores_full, has_failed_entirely: AtomicBool::new(false) }
+    }
+
+    /// Notes a fetch whose partitions are all unknown or denied. Returns whether the connection has had such
+    /// a fetch before.
+    pub(super) fn note_entire_failure(&self) -> bool {
+        self.has_failed_entirely.swap(true, Ordering::Relaxed)
     }
 
     pub(super) fn note_response(&self, fetched: &[Fetched]) {

@@ -15,6 +15,9 @@
 //! 21.6 MB. With a budget of 32 MiB, the assured part has 22 MB, so such requests run one after the other.
 //! Meanwhile producers use the open part, and consumers the part for fetches.
 //!
+//! A request keeps as much of its memory as its response needs, until that is sent. So clients that do not
+//! read make large requests wait, and the server then gives those clients a deadline.
+//!
 //! Two kinds of request take nothing of the budget, and so never wait: small ones such as heartbeats, and the
 //! requests of other brokers. A Produce request holds its memory until the followers have fetched, so their
 //! fetches must not wait for that memory.
@@ -23,6 +26,7 @@ use std::future::poll_fn;
 use std::sync::Arc;
 use std::time::Duration;
 
+use futures_util::FutureExt as _;
 use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::Request as _;
 use ketcd_base::types::memory::{HeldMemory, MemoryBudget};
@@ -34,7 +38,6 @@ use ketcd_protocol::messages::offsets::OffsetCommit;
 use ketcd_protocol::messages::produce::PRODUCE_KEY;
 use ketcd_protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
 use ketcd_protocol::messages::transactions::TxnOffsetCommit;
-use tokio::sync::{Mutex, OwnedMutexGuard};
 
 use super::elements::CONCURRENT_MAX;
 
@@ -109,17 +112,31 @@ impl Demand {
     }
 }
 
+/// What a handler knows about the memory of its request. A small request has the default.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Grant {
+    pub bytes: usize,
+    /// Whether other requests may have to queue for this memory. The handler must then not wait for long.
+    pub is_scarce: bool,
+}
+
 /// The memory that a request has got. Dropping it returns the memory.
 #[derive(Debug)]
 pub struct ReservedMemory {
     held: HeldMemory,
-    pub bytes: usize,
+    bytes: usize,
 }
 
 impl ReservedMemory {
-    /// Whether other requests may have to queue for this memory. Its holder must then not wait for long.
-    pub const fn is_scarce(&self) -> bool {
-        self.held.is_assured()
+    pub const fn grant(&self) -> Grant {
+        Grant { bytes: self.bytes, is_scarce: self.held.is_assured() }
+    }
+
+    /// Returns all but `bytes` to the budget.
+    pub fn shrink_to(&mut self, bytes: usize) {
+        self.held.shrink(self.bytes.saturating_sub(bytes));
+        self.held.shrink_assured_to(bytes);
+        self.bytes = self.bytes.min(bytes);
     }
 }
 
@@ -129,7 +146,8 @@ pub struct RequestMemory {
     fetches: Arc<MemoryBudget>,
     /// The open and the assured part.
     others: Arc<MemoryBudget>,
-    large_response: Arc<Mutex<()>>,
+    /// Has one byte, which stands for the turn to build a large response.
+    turn: Arc<MemoryBudget>,
 }
 
 impl RequestMemory {
@@ -140,7 +158,7 @@ impl RequestMemory {
         Self {
             fetches: Arc::new(MemoryBudget::new(fetch_bytes, 0)),
             others: Arc::new(MemoryBudget::new(other_bytes, other_bytes / 8 * 7)),
-            large_response: Arc::default(),
+            turn: Arc::new(MemoryBudget::new(1, 1)),
         }
     }
 
@@ -155,7 +173,7 @@ impl RequestMemory {
 
     /// How many requests wait for memory.
     pub fn waiting(&self) -> usize {
-        self.others.waiting()
+        self.others.waiting() + self.turn.waiting()
     }
 
     /// Reserves memory in the request's own part, if that has room.
@@ -188,16 +206,27 @@ impl RequestMemory {
 
     /// Waits for the right to build a response that is larger than the reservation of its request. Only one
     /// request has that right at a time.
-    pub async fn turn_for_large_response(&self) -> OwnedMutexGuard<()> {
-        Arc::clone(&self.large_response).lock_owned().await
+    pub async fn turn_for_large_response(&self) -> ReservedMemory {
+        let mut held = HeldMemory::new(Arc::clone(&self.turn));
+        poll_fn(|cx| held.poll_grow(cx, 1, 1, false)).await;
+        ReservedMemory { held, bytes: 0 }
+    }
+
+    /// Reserves memory of the assured part for a response that is already built, if that needs no wait.
+    pub fn try_reserve_for_response(&self, bytes: usize) -> Option<ReservedMemory> {
+        if bytes > self.largest_bytes() {
+            return None;
+        }
+
+        let mut held = HeldMemory::new(Arc::clone(&self.others));
+        poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false)).now_or_never()?;
+        Some(ReservedMemory { held, bytes })
     }
 }
 
 #[cfg(test)]
 mod tests {
     use std::pin::pin;
-
-    use futures_util::FutureExt as _;
 
     use super::*;
 
@@ -235,14 +264,26 @@ mod tests {
     }
 
     #[tokio::test]
+    async fn request_returns_the_memory_that_its_response_does_not_need() {
+        let memory = RequestMemory::new(32 * MIB);
+        let mut moderate = memory.try_reserve(demand(RequestKind::Routine, 1_000, 10).unwrap()).unwrap();
+        let mut large = memory.reserve(demand(RequestKind::Other, 50_000, 10).unwrap()).await;
+
+        moderate.shrink_to(1_000);
+        large.shrink_to(20_000);
+
+        assert_eq!(memory.used_bytes(), 21_000);
+    }
+
+    #[tokio::test]
     async fn fetch_gets_scarce_memory_when_its_own_part_is_full() {
         let memory = RequestMemory::new(32 * MIB);
         let fetch = demand(RequestKind::Fetch, 100, 10).unwrap();
 
         let waiting = until_full(&memory, fetch);
 
-        assert!(!waiting[0].is_scarce());
-        assert!(memory.reserve(fetch).await.is_scarce());
+        assert!(!waiting[0].grant().is_scarce);
+        assert!(memory.reserve(fetch).await.grant().is_scarce);
     }
 
     #[tokio::test]
@@ -257,7 +298,7 @@ mod tests {
         assert_eq!(memory.waiting(), 1);
 
         drop(earlier);
-        assert!(!later.await.is_scarce());
+        assert!(!later.await.grant().is_scarce);
         assert_eq!(memory.waiting(), 0);
     }
 }

@@ -11,11 +11,11 @@ use kafka_protocol::protocol::Encodable;
 use ketcd_base::telemetry::metrics;
 use ketcd_base::types::memory::MemoryPool;
 use ketcd_broker::requests::elements::let_others_run;
+use ketcd_broker::requests::memory::ReservedMemory;
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
 use ketcd_protocol::error::ErrorCode;
-use tokio::sync::OwnedMutexGuard;
 
 use super::endpoint::{RequestContext, unencodable};
 use super::quotas;
@@ -36,7 +36,7 @@ pub struct LongList {
     /// The size of `pieces`.
     pieces_bytes: usize,
     last_piece: BytesMut,
-    turn: Option<OwnedMutexGuard<()>>,
+    turn: Option<ReservedMemory>,
 }
 
 impl LongList {
@@ -67,8 +67,7 @@ impl LongList {
     ) -> Result<(), CloseReason> {
         // The turn is taken before the next element, so that a response with one large element never waits.
         // Brokers send each other their reports that way.
-        let reserved_bytes = context.memory.as_ref().map_or(0, |memory| memory.bytes);
-        if self.pieces_bytes > reserved_bytes && self.turn.is_none() {
+        if self.pieces_bytes > context.memory.bytes && self.turn.is_none() {
             self.turn = Some(context.broker.request_memory.turn_for_large_response().await);
         }
 
@@ -109,13 +108,11 @@ impl LongList {
         writer.pieces(&self.pieces);
         let mut response = Response { chunks: writer.finish_frame(), pause, ..Response::default() };
 
-        // The server's limit for unsent responses is too small for this one. So it keeps the turn, and the
-        // next large response is built after this one is sent.
-        if let Some(turn) = self.turn
-            && self.pieces_bytes > context.broker.broker_config().unsent_response_bytes_max()
-        {
+        // The next large response is built when this one is sent, unless the budget has room for this one.
+        if let Some(turn) = self.turn {
             response.exempt_bytes = response.size_bytes();
-            response.keep_until_sent(turn);
+            let memory = context.broker.request_memory.try_reserve_for_response(response.exempt_bytes);
+            response.keep_until_sent(memory.unwrap_or(turn));
         }
         response
     }

@@ -53,8 +53,10 @@ pub struct Response {
     /// The bytes of fetched records that were read from the bucket.
     pub remote_bytes: usize,
     /// The bytes that do not count against the server's limit for large responses: fetched records, a body
-    /// that many responses share, or a body that has a limit of its own.
+    /// that many responses share, or a body for which its request has reserved memory.
     pub exempt_bytes: usize,
+    /// Whether other clients may have to wait until it is sent. [`Response::keep_until_sent`] sets this.
+    pub holds_memory: bool,
     /// Why the connection is closed after this response.
     pub then_close: Option<CloseReason>,
     /// How long the connection is not read after this response, because the client has used up a quota.
@@ -71,6 +73,7 @@ impl Response {
     pub fn keep_until_sent(&mut self, guard: impl Send + 'static) {
         if let Some(last) = self.chunks.last_mut() {
             *last = Bytes::from_owner(Guarded { bytes: std::mem::take(last), _guard: guard });
+            self.holds_memory = true;
         }
     }
 }
@@ -186,6 +189,11 @@ pub trait Service: Send + Sync + 'static {
     /// Whether a new connection from `address` is within its quota.
     fn admits_connection(&self, _address: IpAddr) -> bool {
         true
+    }
+
+    /// Whether requests wait for memory, which unsent responses may hold.
+    fn is_memory_short(&self) -> bool {
+        false
     }
 
     /// Handles one request.

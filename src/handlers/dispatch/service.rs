@@ -10,7 +10,7 @@ use kafka_protocol::messages::ApiKey;
 use ketcd_base::telemetry::events;
 use ketcd_base::types::memory::MemoryPool;
 use ketcd_broker::auth::permissions::Permissions;
-use ketcd_broker::requests::memory::{Demand, RequestKind};
+use ketcd_broker::requests::memory::{Demand, Grant, RequestKind, ReservedMemory};
 use ketcd_broker::{Broker, is_broker_client_id};
 use ketcd_protocol::codec::header;
 use ketcd_protocol::guard::Checked;
@@ -19,12 +19,15 @@ use ketcd_protocol::{apis, guard};
 use super::access::Operation;
 use super::endpoint::{ApiEntry, RequestContext, malformed};
 use super::relay;
-use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
+use super::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
 use crate::{api_versions, find, sasl_authenticate};
 
 /// The only requests that are allowed before authentication (rule X6).
 const BEFORE_LOGIN: [i16; 3] =
     [ApiKey::SaslHandshake as i16, ApiKey::ApiVersions as i16, ApiKey::SaslAuthenticate as i16];
+
+/// A socket takes a smaller response at once, so it needs no memory of the budget.
+const SMALL_RESPONSE_BYTES: usize = 16 << 10;
 
 /// Serves the APIs of the registry for one broker.
 pub struct BrokerService {
@@ -44,7 +47,7 @@ impl BrokerService {
             version,
             correlation_id,
             client_id,
-            memory: None,
+            memory: Grant::default(),
         };
         if connection.login.has_bare_tokens() {
             return Ok(sasl_authenticate::bare_token(&context(0, 0, None), frame));
@@ -107,15 +110,43 @@ fn call_with_memory(
         return Err(CloseReason::TooLarge { api: endpoint.name, elements, bytes: demand.bytes, bytes_max });
     }
     if let Some(memory) = broker.request_memory.try_reserve(demand) {
-        return (endpoint.call)(RequestContext { memory: Some(Arc::new(memory)), ..context }, body);
+        return call_holding(endpoint, context, body, memory);
     }
 
     context.connection.awaits_memory.store(true, Ordering::Relaxed);
     Ok(Reply::Pending(Box::pin(async move {
         let memory = broker.request_memory.reserve(demand).await;
         context.connection.awaits_memory.store(false, Ordering::Relaxed);
-        (endpoint.call)(RequestContext { memory: Some(Arc::new(memory)), ..context }, body)?.await
+        call_holding(endpoint, context, body, memory)?.await
     })))
+}
+
+/// Calls a handler, and keeps the request's `memory` until its response is sent.
+fn call_holding(
+    endpoint: &ApiEntry,
+    context: RequestContext,
+    body: Bytes,
+    memory: ReservedMemory,
+) -> Result<Reply, CloseReason> {
+    let reply = (endpoint.call)(RequestContext { memory: memory.grant(), ..context }, body)?;
+
+    // These requests wait for other members, as long as their client likes. What they bring is part of their
+    // group meanwhile, whose size has a limit of its own.
+    if matches!(ApiKey::try_from(endpoint.key), Ok(ApiKey::JoinGroup | ApiKey::SyncGroup)) {
+        return Ok(reply);
+    }
+    Ok(reply.map(|response| Ok(with_memory(response?, memory))))
+}
+
+/// Passes as much of a request's memory to its response as that needs, and returns the rest to the budget.
+fn with_memory(mut response: Response, mut memory: ReservedMemory) -> Response {
+    let own_bytes = response.size_bytes().saturating_sub(response.exempt_bytes);
+    if own_bytes > SMALL_RESPONSE_BYTES {
+        memory.shrink_to(own_bytes);
+        response.exempt_bytes += memory.grant().bytes;
+        response.keep_until_sent(memory);
+    }
+    response
 }
 
 /// Any client can choose the client id of brokers, so the permission decides.
@@ -132,6 +163,10 @@ impl Service for BrokerService {
 
     fn admits_connection(&self, address: IpAddr) -> bool {
         self.broker.auth.admits_connection(address)
+    }
+
+    fn is_memory_short(&self) -> bool {
+        self.broker.request_memory.waiting() > 0
     }
 
     fn call(&self, connection: &Arc<Connection>, frame: Bytes) -> Reply {

@@ -1,11 +1,12 @@
-//! Limits the memory of large responses between their handlers and the sockets (rule X3).
+//! Limits the memory of large responses that the reservations of their requests do not cover (rule X3).
 //!
-//! A small request can have a response of megabytes, and its client need not read it. The deadline for such
-//! a client is too late if it opens connections faster than they time out. So the server counts each large
-//! response until it is sent. While they exceed the limit, it closes the connection of each further one.
+//! A small request can have a response of megabytes, such as the list of all groups, and its size is known
+//! only when it is built. The server counts each such response until it is sent. While they exceed the limit,
+//! clients that read slowly have a deadline. That is too late for clients that open connections faster than
+//! they time out, so each further large response closes its connection meanwhile.
 
 use std::sync::Arc;
-use std::sync::atomic::AtomicUsize;
+use std::sync::atomic::{AtomicUsize, Ordering};
 
 use ketcd_handlers::{CloseReason, Response};
 
@@ -24,6 +25,10 @@ pub(crate) struct LargeResponses {
 impl LargeResponses {
     pub(crate) fn new(bytes_max: usize) -> Self {
         Self { used_bytes: Arc::default(), bytes_max }
+    }
+
+    pub(crate) fn is_full(&self) -> bool {
+        self.used_bytes.load(Ordering::Relaxed) > self.bytes_max
     }
 
     /// Counts `response` until it is sent. The response that exceeds the limit is still admitted, so that a

@@ -1,6 +1,8 @@
 //! The memory budget of request frames, shared by all connections (KIP-72; rule X3).
 //!
-//! Only received bytes count, not announced lengths. These rules prevent one client from blocking the others:
+//! Only received bytes count, not announced lengths. The exception is a frame that gets one buffer for all
+//! its bytes, because its client has sent such a frame before. These rules prevent one client from blocking
+//! the others:
 //!
 //! - **Small requests pass.** The first [`OWN_BYTES`] in flight on a connection are outside of the budget and
 //!   never wait. So heartbeats and a follower's fetches always get through, and so do the responses that
@@ -131,6 +133,8 @@ pub(super) struct FrameMemory {
     receiving: Option<Receiving>,
     /// The number of bytes at the start of the frame for which memory is reserved.
     covered_bytes: usize,
+    /// The frame keeps memory for all its bytes, also while they have not arrived.
+    is_whole: bool,
 }
 
 /// Open bytes of a partially received frame, counted for its pool and its address.
@@ -159,7 +163,7 @@ impl FrameMemory {
     pub(super) fn new(budget: &Budget, api_key: Option<i16>, frame_bytes: usize) -> Self {
         let pool = Arc::clone(budget.pool(api_key, frame_bytes));
         let held = HeldMemory::new(Arc::clone(&pool.memory));
-        Self { pool, held, receiving: None, covered_bytes: 0 }
+        Self { pool, held, receiving: None, covered_bytes: 0, is_whole: false }
     }
 
     /// Whether other connections wait for memory of the same pool.
@@ -176,32 +180,52 @@ impl FrameMemory {
         arrived: usize,
         length: usize,
     ) -> Poll<usize> {
-        let new = || Receiving {
-            pool: UsageGuard::new(Arc::clone(&self.pool.receiving)),
-            address: UsageGuard::new(Arc::clone(address)),
-        };
-        let receiving = self.receiving.get_or_insert_with(new);
         let goal = length.min(arrived + STEP_BYTES);
         if self.covered_bytes < goal {
             let step = goal - self.covered_bytes;
             let rest = length - self.covered_bytes;
-            let may_use_open = receiving.may_grow(step, self.pool.memory.open_bytes());
+            let may_use_open = self.may_grow(address, step);
             ready!(self.held.poll_grow(cx, step, rest, may_use_open));
-            self.covered_bytes = if self.held.is_assured() { length } else { goal };
-            receiving.set(self.held.open_bytes());
+            self.is_whole = self.held.is_assured();
+            self.cover(if self.is_whole { length } else { goal });
         }
         Poll::Ready(self.covered_bytes - arrived)
+    }
+
+    /// Reserves memory for the whole frame of `length`, if the open part and the quotas allow that now.
+    pub(super) fn try_cover_whole(&mut self, address: &FromAddress, length: usize) {
+        let rest = length - self.covered_bytes;
+        if !self.is_whole && self.may_grow(address, rest) && self.held.try_grow(rest) {
+            self.is_whole = true;
+            self.cover(length);
+        }
+    }
+
+    pub(super) const fn is_whole(&self) -> bool {
+        self.is_whole
+    }
+
+    fn may_grow(&mut self, address: &FromAddress, step: usize) -> bool {
+        let new = || Receiving {
+            pool: UsageGuard::new(Arc::clone(&self.pool.receiving)),
+            address: UsageGuard::new(Arc::clone(address)),
+        };
+        self.receiving.get_or_insert_with(new).may_grow(step, self.pool.memory.open_bytes())
+    }
+
+    fn cover(&mut self, bytes: usize) {
+        self.covered_bytes = bytes;
+        if let Some(receiving) = &mut self.receiving {
+            receiving.set(self.held.open_bytes());
+        }
     }
 
     /// Updates the reservation after a read: `arrived` bytes of the frame have arrived, and unused memory is
     /// released.
     pub(super) fn received(&mut self, arrived: usize) {
-        if !self.held.is_assured() {
+        if !self.is_whole {
             self.held.shrink(self.covered_bytes.saturating_sub(arrived));
-            self.covered_bytes = arrived;
-            if let Some(receiving) = &mut self.receiving {
-                receiving.set(self.held.open_bytes());
-            }
+            self.cover(arrived);
         }
     }
 

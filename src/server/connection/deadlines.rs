@@ -11,7 +11,7 @@ use ketcd_base::telemetry::labels::CloseLabel;
 use tokio::task::{Unconstrained, unconstrained};
 use tokio::time::{Sleep, sleep};
 
-use super::{ConnectionTask, Incoming, NextRequest, Phase};
+use super::{ConnectionTask, Holding, Incoming, NextRequest, Phase};
 use crate::budget::FrameMemory;
 use crate::close_reason::CloseEvent;
 use crate::identify::IDENTIFIED_WITHIN;
@@ -79,6 +79,11 @@ impl ConnectionTask {
             let what = "the client does not read its responses".to_owned();
             return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check that client"));
         }
+        if has_passed(self.slow_reader_deadline()) {
+            let what =
+                "the client reads a large response slowly, and other clients need its memory".to_owned();
+            return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check that client and its network"));
+        }
         if has_passed(self.login_deadline()) {
             let what = format!("no SASL authentication within {IDENTIFIED_WITHIN:?}");
             return Some(CloseEvent::logged(CloseLabel::NotAuthenticated, what, "check that client"));
@@ -112,6 +117,14 @@ impl ConnectionTask {
         Some(since.saturating_add(options.unread_time(self.unread.sum() > options.unread_bytes_max)))
     }
 
+    /// Deadline for the client to read all its responses, if other clients need their memory. A response then
+    /// gets as much time as a frame of its size.
+    fn slow_reader_deadline(&self) -> Option<Duration> {
+        let Holding { since, bytes } = self.holding?;
+        let is_short = self.shared.large_responses.is_full() || self.shared.service.is_memory_short();
+        is_short.then(|| since.saturating_add(self.shared.options.frame_time(bytes, true)))
+    }
+
     pub(super) fn next_deadline(&self) -> Duration {
         match &self.phase {
             Phase::Draining { deadline, .. } | Phase::Lingering { deadline, .. } => *deadline,
@@ -121,7 +134,12 @@ impl ConnectionTask {
                     passed if passed <= self.now => self.now.saturating_add(self.shared.options.idle_timeout),
                     deadline => deadline,
                 };
-                let others = [self.frame_deadline(), self.unread_deadline(), self.login_deadline()];
+                let others = [
+                    self.frame_deadline(),
+                    self.unread_deadline(),
+                    self.slow_reader_deadline(),
+                    self.login_deadline(),
+                ];
                 let muted_until = Some(self.muted_until).filter(|until| *until > self.now);
                 let first = others.into_iter().flatten().chain(muted_until).fold(idle, Duration::min);
                 // Memory may become scarce in the meantime.

@@ -117,6 +117,13 @@ struct Incoming {
     memory: Option<FrameMemory>,
 }
 
+#[derive(Debug, Clone, Copy)]
+struct Holding {
+    since: Duration,
+    /// The size of the unsent responses at that time.
+    bytes: usize,
+}
+
 struct Arrived {
     concurrency: Concurrency,
     frame: Bytes,
@@ -152,6 +159,8 @@ pub(super) struct ConnectionTask {
     /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have
     /// too much, slow ones get shorter deadlines and no more of their requests are accepted.
     unread: UsageGuard,
+    /// Set while unsent responses hold memory that other clients may need.
+    holding: Option<Holding>,
     is_first_frame: bool,
     sent_anything: bool,
     now: Duration,
@@ -187,6 +196,7 @@ impl ConnectionTask {
             next: NextRequest::Unknown,
             muted_until: Duration::ZERO,
             unread_since: None,
+            holding: None,
             is_first_frame: true,
             sent_anything: false,
             now,
@@ -217,6 +227,8 @@ impl ConnectionTask {
             self.placement.note_poll(&budget, begun, self.shared.options.clock.elapsed());
             self.reader.release_unused_memory();
             self.unread.set(self.unread_since.map_or(0, |_| self.pipeline.memory_bytes()));
+            let begins = Holding { since: self.now, bytes: self.pipeline.response_bytes() };
+            self.holding = self.pipeline.holds_memory().then(|| self.holding.unwrap_or(begins));
             self.alarm.set(cx, self.now, self.next_deadline());
         }
         result
@@ -477,11 +489,17 @@ impl ConnectionTask {
         let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Pending };
         let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
         let memory = incoming.memory.get_or_insert_with(new);
+        if self.reader.trusts(length) {
+            memory.try_cover_whole(&self.address, length);
+        }
         let Poll::Ready(room) = memory.poll_room(cx, &self.address, arrived, length) else {
             incoming.is_paused = true;
             return Poll::Pending;
         };
 
+        if memory.is_whole() {
+            self.reader.allocate_whole();
+        }
         let received = self.reader.poll_receive(cx, &mut self.stream, room);
         memory.received(self.reader.arrived(length));
         received

@@ -190,7 +190,7 @@ async fn fetch_with_an_unknown_partition_returns_its_error_after_max_wait() {
 }
 
 #[tokio::test]
-async fn fetch_of_only_unknown_partitions_does_not_wait() {
+async fn first_fetch_of_only_unknown_partitions_does_not_wait() {
     let request = fetch_request("no-such-topic", vec![fetch_partition(0, 0), fetch_partition(1, 0)]);
 
     // The epoch -1 asks for no session, and 0 opens one.
@@ -199,6 +199,18 @@ async fn fetch_of_only_unknown_partitions_does_not_wait() {
         let response = peer().await.call_at(&request, 12).await.unwrap();
         assert_eq!(codes(&response), [UNKNOWN_TOPIC_OR_PARTITION; 2], "epoch {epoch}");
     }
+}
+
+#[tokio::test]
+async fn client_that_repeats_a_fetch_of_only_unknown_partitions_waits() {
+    let mut peer = peer().await;
+    let request = fetch_request("no-such-topic", vec![fetch_partition(0, 0)]).with_max_wait_ms(300);
+    peer.call_at(&request, 12).await.unwrap();
+
+    let start = Instant::now();
+    let response = peer.call_at(&request, 12).await.unwrap();
+    assert_eq!(codes(&response), [UNKNOWN_TOPIC_OR_PARTITION]);
+    assert!(start.elapsed() >= Duration::from_millis(290));
 }
 
 #[tokio::test]

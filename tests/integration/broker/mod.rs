@@ -40,6 +40,7 @@ mod reauthentication;
 mod registry;
 mod replicas;
 mod replication;
+mod request_memory;
 mod request_order;
 mod restart;
 mod security;

@@ -250,6 +250,9 @@ async fn deletion_can_be_disabled() {
 
     let request = delete(vec![DeleteTopicState::default().with_name(Some(named("missing")))]);
     assert_eq!(peer.call_at(&request, 6).await.unwrap().responses[0].error_code, TOPIC_DELETION_DISABLED);
+
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![named(&topic.name)]);
+    assert_eq!(peer.call_at(&request, 2).await.unwrap().responses[0].error_code, INVALID_REQUEST);
     broker.stop().await;
 }
 

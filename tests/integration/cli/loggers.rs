@@ -80,7 +80,7 @@ fn errors_say_what_would_work() {
     let broker = Broker::start_ephemeral(&[]);
     for (command, hint) in [
         ("config set log.level=debug", "ketcd config set --loggers root=LEVEL"),
-        ("config set --loggers ketcd::broker::election::drain=debug", "nearest is ketcd.broker.election"),
+        ("config set --loggers ketcd::broker::election::drain=debug", "above it is ketcd.broker.election"),
         ("config set --loggers root=loud", "ERROR, WARN, INFO"),
         ("config unset --loggers root", "set it to another one"),
         ("config set --loggers --broker 7 root=info", "list the brokers"),

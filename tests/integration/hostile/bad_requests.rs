@@ -198,6 +198,11 @@ async fn names_that_a_request_repeats_are_answered_once() {
     let asked = MetadataRequestTopic::default().with_name(Some(name()));
     let metadata = peer.call(&MetadataRequest::default().with_topics(Some(vec![asked; 1000]))).await.unwrap();
     assert_eq!(metadata.topics.len(), 1);
+    let by_id = |number: i32| {
+        MetadataRequestTopic::default().with_topic_id(topic.id).with_name(Some(named(&number.to_string())))
+    };
+    let request = MetadataRequest::default().with_topics(Some((0..1000).map(by_id).collect()));
+    assert_eq!(peer.call(&request).await.unwrap().topics.len(), 1);
     let asked = DescribeConfigsResource::default().with_resource_type(2).with_resource_name(name().0);
     let configs =
         peer.call(&DescribeConfigsRequest::default().with_resources(vec![asked; 1000])).await.unwrap();

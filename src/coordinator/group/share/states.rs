@@ -84,8 +84,7 @@ impl ShareGroup {
         ticket: Ticket,
         offsets: StartOffsets,
     ) -> Result<(), ErrorCode> {
-        // A request whose partitions were all refused changes nothing, so it need not wait for a task.
-        if offsets.is_empty() && self.members.is_empty() && self.running.is_some() {
+        if offsets.is_empty() && self.waits_only_for_a_task() {
             context.respond(ticket, Response::AlterStartOffsets(Ok(())));
             return Ok(());
         }
@@ -109,6 +108,11 @@ impl ShareGroup {
         ticket: Ticket,
         topics: &BTreeSet<TopicId>,
     ) -> Result<(), ErrorCode> {
+        if topics.is_empty() && self.waits_only_for_a_task() {
+            context.respond(ticket, Response::DeleteStartOffsets(Ok(BTreeSet::new())));
+            return Ok(());
+        }
+
         self.delete_states(context, |topic| topics.contains(topic), (ticket, Purpose::DeleteOffsets))
     }
 
@@ -192,6 +196,12 @@ impl ShareGroup {
         } else {
             Ok(())
         }
+    }
+
+    /// Whether a running task is all that keeps the group's offsets from being changed. A request whose
+    /// topics were all refused changes nothing, so it need not wait for that task.
+    fn waits_only_for_a_task(&self) -> bool {
+        self.members.is_empty() && self.running.is_some()
     }
 
     /// A partition that is initialized stays so: if the task fails, it keeps its start offset or has the new

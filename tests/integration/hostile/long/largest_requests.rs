@@ -4,13 +4,14 @@
 //! `KETCD_API=CreateTopics` limits the tests that go through the registry to one API.
 
 use std::io::{Read, Write};
-use std::net::TcpStream;
+use std::net::{Shutdown, TcpStream};
 
 use bytes::Bytes;
 use harness::bodies::enlarged::{Array, Body, Filling};
-use harness::client::{connect, list_offset, produce_values};
+use harness::client::{connect, produce_request, produce_values};
 use harness::{TIMEOUT, Weight, block_on, eventually_blocking};
 use ketcd::broker::requests::memory::{Demand, RequestKind, RequestMemory};
+use ketcd::client::encode_frame;
 use ketcd::handlers::REGISTRY;
 use ketcd::protocol::codec::header;
 use ketcd::protocol::{apis, guard};
@@ -23,6 +24,9 @@ use crate::hostile::shared::LimitedBroker;
 use crate::hostile::{MIB, is_long};
 
 const BUDGET_BYTES: usize = 32 * MIB;
+/// Many clients can fill the budget for frames and the budget for handlers at once. The allocator also keeps
+/// freed memory for a moment, so they get a third budget as a margin. Without limits, they would take six.
+const GROWTH_WITH_MANY_MAX: usize = 3 * BUDGET_BYTES;
 /// The largest frame that fits into that budget is a little longer.
 const FRAME_BYTES_MAX: usize = 24 * MIB;
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
@@ -240,24 +244,26 @@ fn largest_denied_request_of_each_api_stays_within_the_budget() {
 fn many_largest_requests_whose_responses_nobody_reads_stay_within_the_budget() {
     let _permit = Weight::Heavy.take();
     let target = Target::with_small_budget(Client::Denied, &[]);
-    let sample = target.sample(CREATE_TOPICS, 7);
-    let frame = sample.largest(&sample.body.arrays()[0], Filling::LongNames(100));
+    let sample = target.sample(METADATA, 12);
+    // Each response has 10 MB.
+    let frame = sample.largest(&sample.body.arrays()[0], Filling::LongNames(8_000));
     let bystander = target.bystander();
     let before = target.reset_peak();
-    let response = target.response_bytes(&frame).unwrap();
 
-    let sockets: Vec<TcpStream> = std::thread::scope(|scope| {
-        let clients: Vec<_> = (0..40).map(|_| scope.spawn(|| target.send(&frame))).collect();
-        clients.into_iter().map(|client| client.join().unwrap()).collect()
+    let sockets: Vec<TcpStream> = (0..20).map(|_| target.send(&[])).collect();
+    std::thread::scope(|scope| {
+        for socket in &sockets {
+            // The write fails when the test shuts the socket down.
+            scope.spawn(|| drop((&*socket).write_all(&frame)));
+        }
+        // The broker has then had time to take all requests that it would ever take at once.
+        target.broker.node.wait_for_line(0, "other clients need its memory");
+        sockets.iter().for_each(|socket| drop(socket.shutdown(Shutdown::Both)));
     });
-    for socket in &sockets {
-        // This returns when the response begins or the connection is closed.
-        drop(socket.peek(&mut [0]));
-    }
     bystander.stop();
 
     let grown = target.peak_bytes().saturating_sub(before);
-    assert!(grown <= 2 * BUDGET_BYTES + response, "{} MiB", grown / MIB);
+    assert!(grown <= GROWTH_WITH_MANY_MAX, "{} MiB", grown / MIB);
 }
 
 #[test]
@@ -276,37 +282,56 @@ fn request_that_cannot_fit_closes_its_connection_and_the_log_names_the_setting()
 }
 
 #[test]
-fn request_that_waits_for_memory_is_not_overtaken_and_delays_no_other_client() {
+fn many_clients_that_send_large_frames_without_a_pause_stay_within_the_budget() {
+    let _permit = Weight::Heavy.take();
+    let target = Target::with_small_budget(Client::Denied, &[]);
+    let request = produce_request("denied", 0, 1, Some(vec![0; 10 * MIB].into()));
+    let frame = encode_frame(&request, 9, 1, "large").unwrap();
+    let before = target.reset_peak();
+
+    std::thread::scope(|scope| {
+        for _ in 0..30 {
+            scope.spawn(|| {
+                let mut socket = target.send(&frame);
+                socket.write_all(&frame).unwrap();
+                assert!(read_response(&mut socket).is_some() && read_response(&mut socket).is_some());
+            });
+        }
+    });
+
+    let grown = target.peak_bytes().saturating_sub(before);
+    assert!(grown <= GROWTH_WITH_MANY_MAX, "{} MiB", grown / MIB);
+}
+
+#[test]
+fn client_that_does_not_read_loses_its_connection_to_one_that_needs_its_memory() {
+    let target = Target::with_small_budget(Client::Denied, &[]);
+    let sample = target.sample(METADATA, 12);
+    let frame = sample.largest(&sample.body.arrays()[0], Filling::LongNames(8_000));
+    let stalled = target.send(&frame);
+    stalled.peek(&mut [0]).unwrap();
+
+    assert!(target.response_bytes(&frame).is_some());
+
+    target.broker.node.wait_for_line(0, "other clients need its memory");
+}
+
+#[test]
+fn member_that_waits_for_its_group_keeps_no_memory_of_the_budget() {
     let mut target =
         Target::with_small_budget(Client::Allowed, &["group.initial.rebalance.delay.ms=6000000"]);
     target.subject.changes = true;
-    let node = &target.broker.node;
     let join = target.sample(JOIN_GROUP, 3);
-    let produce = target.sample(0, 9);
-    let partitions = &produce.body.arrays()[1];
-    let end_offset =
-        || block_on(async { list_offset(&mut node.peer().await, &target.subject.topic.name, 0, -1).await.2 });
-    let first_end = end_offset();
+    let metadata = target.sample(METADATA, 12);
 
-    // A JoinGroup request holds its memory until its group has formed.
-    let holder = target.send(&join.largest(&join.body.arrays()[0], Filling::Repeated));
-    eventually_blocking("it holds the memory", || node.metric("ketcd_broker_request_memory_bytes") > 16e6);
-    let requests = [
-        produce.frame(partitions, 10_000, Filling::Distinct),
-        produce.frame(partitions, 1, Filling::Repeated),
-    ];
-    let mut producer = target.send(&requests.concat());
-    eventually_blocking("the large request waits", || {
-        node.metric("ketcd_broker_request_memory_waiting") == 1.0
+    let _member = target.send(&join.largest(&join.body.arrays()[0], Filling::Repeated));
+    eventually_blocking("the member has joined", || {
+        target.broker.node.run(&["group", "list"]).ok().contains("sample-group")
     });
 
-    assert!(target.response_bytes(&produce.frame(partitions, 100, Filling::Distinct)).is_some());
-    let records = end_offset() - first_end;
-    drop(holder);
-
-    assert!(read_response(&mut producer).unwrap() > 10_000);
-    assert!(read_response(&mut producer).is_some());
-    assert_eq!(end_offset() - first_end, 3 * records, "only the other client had appended before");
+    assert!(
+        target.response_bytes(&metadata.largest(&metadata.body.arrays()[0], Filling::Distinct)).is_some()
+    );
 }
 
 #[test]

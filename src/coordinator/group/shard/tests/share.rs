@@ -10,8 +10,8 @@ use proptest::prelude::*;
 
 use super::world::World;
 use crate::group::command::{
-    AlterStartOffsets, Command, ConsumerGroupHeartbeatResponse, DescribeShare, InitializedPartitions,
-    Response, ShareGroupHeartbeat, StateChange,
+    AlterStartOffsets, Command, ConsumerGroupHeartbeatResponse, DeleteStartOffsets, DescribeShare,
+    InitializedPartitions, Response, ShareGroupHeartbeat, StateChange,
 };
 use crate::group::context::Ticket;
 
@@ -131,7 +131,7 @@ fn nobody_joins_while_offsets_are_altered_and_a_failure_keeps_the_partition() {
 }
 
 #[test]
-fn alteration_without_offsets_does_not_wait_for_the_task_of_a_member_that_has_left() {
+fn change_of_no_offsets_does_not_wait_for_the_task_of_a_member_that_has_left() {
     let mut world = World::default();
     world.beat("a", 0);
     world.beat("a", -1);
@@ -139,6 +139,10 @@ fn alteration_without_offsets_does_not_wait_for_the_task_of_a_member_that_has_le
     let nothing = AlterStartOffsets { group: "g".into(), offsets: [].into() };
     let (_, response) = world.asks_as(Command::AlterStartOffsets(nothing));
     assert_eq!(response, Some(Response::AlterStartOffsets(Ok(()))));
+
+    let nothing = DeleteStartOffsets { group: "g".into(), topics: [].into() };
+    let (_, response) = world.asks_as(Command::DeleteStartOffsets(nothing));
+    assert_eq!(response, Some(Response::DeleteStartOffsets(Ok([].into()))));
 }
 
 #[test]
