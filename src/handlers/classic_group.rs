@@ -9,6 +9,7 @@
 //!   reasons (KIP-800).
 //! - Static members (KIP-345): JoinGroup v5+, the others v3+.
 
+use bytes::Bytes;
 use ketcd_base::types::MaybeFuture;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::classic_group::{
@@ -28,6 +29,7 @@ impl Api for JoinGroup {
         if version == 0 {
             self.rebalance_timeout_ms = self.session_timeout_ms;
         }
+        self.protocols.iter_mut().for_each(|protocol| detach(&mut protocol.metadata));
         self.client_id = client_id(&context);
         self.client_host = client_host(&context);
         self.fresh_member = fresh_member(&context, self.instance.as_deref());
@@ -47,16 +49,22 @@ impl Api for JoinGroup {
     }
 }
 
+/// Copies bytes that the group keeps. As a slice, they would keep the whole frame of their request in memory.
+fn detach(bytes: &mut Bytes) {
+    *bytes = Bytes::copy_from_slice(bytes);
+}
+
 impl Api for SyncGroup {
     const VERSIONS: Versions = 0..=5;
 
-    fn handle(self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
+    fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
         if context.version >= 5 && (self.protocol_type.is_none() || self.protocol.is_none()) {
             return MaybeFuture::Ready(SyncGroupResponse::with_error(ErrorCode::InconsistentGroupProtocol));
         }
         if self.group.is_empty() {
             return MaybeFuture::Ready(SyncGroupResponse::with_error(ErrorCode::InvalidGroupId));
         }
+        self.assignments.iter_mut().for_each(|(_, assignment)| detach(assignment));
         let allowed = access.group(Operation::Read, &self.group);
         ask_coordinator(&context, allowed, &self.group.clone(), self, |error| match error {
             // The Java client fails on this error code in this response. The substitute makes it join again.

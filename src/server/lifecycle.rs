@@ -249,8 +249,7 @@ fn report_budget(scrape: &mut Scrape<'_>, budget: &Budget) {
     report! { scrape =>
         /// Memory that request frames hold now (kafka.network:type=SocketServer,name=MemoryPoolUsed)
         gauge ketcd_server_request_memory_bytes = budget.used_bytes();
-        /// The value of queued.max.request.bytes: while requests hold this much memory, the broker reads no
-        /// further requests
+        /// The value of queued.max.request.bytes: the most memory that request frames may hold
         gauge ketcd_server_request_memory_limit_bytes = budget.total_bytes();
         /// Connections whose next request waits for memory
         gauge ketcd_server_request_memory_waiting = budget.waiting();

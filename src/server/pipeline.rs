@@ -71,7 +71,7 @@ pub(super) struct Pipeline {
     outgoing_memory_bytes: usize,
     /// Whether a response that [holds memory](Response::holds_memory) was added to `outgoing` since it was
     /// last empty.
-    holds_memory: bool,
+    outgoing_holds_memory: bool,
 }
 
 impl Pipeline {
@@ -90,8 +90,12 @@ impl Pipeline {
         self.waiting_memory_bytes + self.outgoing_memory_bytes
     }
 
-    pub(super) const fn holds_memory(&self) -> bool {
-        self.holds_memory
+    /// Whether an unsent response holds memory that other clients may need. That can also be a response that
+    /// waits behind a fetch.
+    pub(super) fn holds_memory(&self) -> bool {
+        let mut waiting = self.slots.iter().filter_map(|slot| slot.response.as_ref());
+        self.outgoing_holds_memory
+            || (self.waiting_bytes > 0 && waiting.any(|response| response.holds_memory))
     }
 
     /// Whether a request may start while earlier ones are not answered.
@@ -223,7 +227,7 @@ impl Pipeline {
             self.waiting_memory_bytes -= memory_bytes;
             self.outgoing_memory_bytes += memory_bytes;
 
-            self.holds_memory |= response.holds_memory;
+            self.outgoing_holds_memory |= response.holds_memory;
             self.outgoing.push(response);
             self.slots.pop_front();
             self.first_number += 1;
@@ -242,7 +246,7 @@ impl Pipeline {
             self.queue_ready(now);
             if !self.has_outgoing() {
                 self.outgoing_memory_bytes = 0;
-                self.holds_memory = false;
+                self.outgoing_holds_memory = false;
                 self.outgoing.release_unused_memory();
                 return Ok(Written::All);
             }
@@ -309,6 +313,21 @@ mod tests {
         assert_eq!(written(&mut pipeline), "bc");
         assert!(pipeline.is_empty());
         assert_eq!(pipeline.response_bytes(), 0);
+    }
+
+    #[test]
+    fn response_holds_its_memory_while_it_waits_for_an_older_one() {
+        let mut pipeline = Pipeline::default();
+        let (send, receive) = tokio::sync::oneshot::channel::<Response>();
+        let older = Box::pin(async { Ok(receive.await.unwrap()) });
+        pipeline.push_pending(1, Concurrency::Read, Duration::ZERO, frame(), older);
+        pipeline.push_ready(0, Duration::ZERO, Response { holds_memory: true, ..respond("b") });
+        assert_eq!(written(&mut pipeline), "");
+        assert!(pipeline.holds_memory());
+
+        send.send(respond("a")).unwrap();
+        assert_eq!(written(&mut pipeline), "ab");
+        assert!(!pipeline.holds_memory());
     }
 
     #[test]

@@ -13,7 +13,7 @@ cd "$repository" || exit
 # The tests that `make test` leaves out, as `PROGRAM NAME`: those of the programs `system` and `fuzz`, and those in a module of one of these names.
 long='^(system|fuzz) |(::| )(long|etcd_3_4|etcd_3_7)::'
 # These sets take longest, so they start first.
-first=(clients cluster process sim unit-log unit-coordinator crash_points)
+first=(clients cluster hostile process sim unit-log unit-coordinator crash_points)
 # Most tests wait, so more of them run than there are cores. Those that need the processor queue for it (`Weight` of the harness).
 sets_at_once=$(($(nproc) + 1))
 tests_at_once=6

@@ -143,11 +143,13 @@ impl HeldMemory {
         Self { budget, open_bytes: 0, assured: None, waiting: None }
     }
 
-    /// Takes `step` more bytes if the open part has them.
+    /// Takes `step` more bytes if the open part has them. The holder then leaves the queue for an assured
+    /// piece.
     pub fn try_grow(&mut self, step: usize) -> bool {
         let is_taken = self.budget.take_open(step);
         if is_taken {
             self.open_bytes += step;
+            self.stop_waiting();
         }
         is_taken
     }
@@ -166,7 +168,6 @@ impl HeldMemory {
             return Poll::Ready(());
         }
         if may_use_open && self.try_grow(step) {
-            self.stop_waiting();
             return Poll::Ready(());
         }
         let waiting = self.waiting.get_or_insert_with(|| {

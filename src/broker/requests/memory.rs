@@ -27,7 +27,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::FutureExt as _;
-use kafka_protocol::messages::MetadataRequest;
 use kafka_protocol::protocol::Request as _;
 use ketcd_base::types::memory::{HeldMemory, MemoryBudget};
 use ketcd_protocol::guard::Checked;
@@ -40,6 +39,8 @@ use ketcd_protocol::messages::share_fetch::{ShareAcknowledge, ShareFetch};
 use ketcd_protocol::messages::transactions::TxnOffsetCommit;
 
 use super::elements::CONCURRENT_MAX;
+
+const METADATA_KEY: i16 = 3;
 
 /// A smaller `queued.max.request.bytes` would refuse requests that real clients send.
 const TOTAL_BYTES_MIN: usize = 32 << 20;
@@ -79,7 +80,7 @@ impl RequestKind {
         match api_key {
             FETCH_KEY | ShareFetch::KEY => Self::Fetch,
             PRODUCE_KEY
-            | MetadataRequest::KEY
+            | METADATA_KEY
             | OffsetCommit::KEY
             | TxnOffsetCommit::KEY
             | SyncGroup::KEY
@@ -125,9 +126,15 @@ pub struct Grant {
 pub struct ReservedMemory {
     held: HeldMemory,
     bytes: usize,
+    /// No request ever waits for the part for fetches.
+    pub is_in_part_for_fetches: bool,
 }
 
 impl ReservedMemory {
+    const fn new(held: HeldMemory, bytes: usize) -> Self {
+        Self { held, bytes, is_in_part_for_fetches: false }
+    }
+
     pub const fn grant(&self) -> Grant {
         Grant { bytes: self.bytes, is_scarce: self.held.is_assured() }
     }
@@ -178,13 +185,14 @@ impl RequestMemory {
 
     /// Reserves memory in the request's own part, if that has room.
     pub fn try_reserve(&self, Demand { kind, bytes }: Demand) -> Option<ReservedMemory> {
-        let budget = if kind == RequestKind::Fetch { &self.fetches } else { &self.others };
+        let is_in_part_for_fetches = kind == RequestKind::Fetch;
+        let budget = if is_in_part_for_fetches { &self.fetches } else { &self.others };
         if bytes > budget.open_bytes() / SHARE_OF_ONE {
             return None;
         }
 
         let mut held = HeldMemory::new(Arc::clone(budget));
-        held.try_grow(bytes).then_some(ReservedMemory { held, bytes })
+        held.try_grow(bytes).then_some(ReservedMemory { held, bytes, is_in_part_for_fetches })
     }
 
     /// Waits until the request has its memory, which must be at most [`RequestMemory::largest_bytes`].
@@ -196,7 +204,7 @@ impl RequestMemory {
         loop {
             let assured = poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false));
             if tokio::time::timeout(RETRY_INTERVAL, assured).await.is_ok() {
-                return ReservedMemory { held, bytes };
+                return ReservedMemory::new(held, bytes);
             }
             if let Some(reservation) = self.try_reserve(demand) {
                 return reservation;
@@ -209,7 +217,7 @@ impl RequestMemory {
     pub async fn turn_for_large_response(&self) -> ReservedMemory {
         let mut held = HeldMemory::new(Arc::clone(&self.turn));
         poll_fn(|cx| held.poll_grow(cx, 1, 1, false)).await;
-        ReservedMemory { held, bytes: 0 }
+        ReservedMemory::new(held, 0)
     }
 
     /// Reserves memory of the assured part for a response that is already built, if that needs no wait.
@@ -220,7 +228,7 @@ impl RequestMemory {
 
         let mut held = HeldMemory::new(Arc::clone(&self.others));
         poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false)).now_or_never()?;
-        Some(ReservedMemory { held, bytes })
+        Some(ReservedMemory::new(held, bytes))
     }
 }
 

@@ -191,6 +191,12 @@ pub trait Service: Send + Sync + 'static {
         true
     }
 
+    /// Whether a request of this API needs its frame until its response is ready. Otherwise the frame's
+    /// memory returns to the budget when [`Service::call`] returns.
+    fn keeps_frame(&self, _api_key: i16) -> bool {
+        true
+    }
+
     /// Whether requests wait for memory, which unsent responses may hold.
     fn is_memory_short(&self) -> bool {
         false

@@ -20,6 +20,7 @@ use super::access::Operation;
 use super::endpoint::{ApiEntry, RequestContext, malformed};
 use super::relay;
 use super::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
+use super::wire::text;
 use crate::{api_versions, find, sasl_authenticate};
 
 /// The only requests that are allowed before authentication (rule X6).
@@ -57,7 +58,12 @@ impl BrokerService {
             header::parse(frame).map_err(|cause| CloseReason::Malformed(cause.to_string()))?;
         let key = header.api_key;
         let version = header.api_version;
-        let context = context(version, header.correlation_id, header.client_id);
+        let mut client_id = header.client_id;
+        if waits_for_members(key) {
+            // The client id is a slice of the frame, and would keep all of it in memory.
+            client_id = client_id.map(|id| text(id.as_str()));
+        }
+        let context = context(version, header.correlation_id, client_id);
         if !BEFORE_LOGIN.contains(&key)
             && !connection.login.admits_requests(|| self.broker.cx.clock.elapsed())
         {
@@ -129,13 +135,17 @@ fn call_holding(
     memory: ReservedMemory,
 ) -> Result<Reply, CloseReason> {
     let reply = (endpoint.call)(RequestContext { memory: memory.grant(), ..context }, body)?;
-
-    // These requests wait for other members, as long as their client likes. What they bring is part of their
-    // group meanwhile, whose size has a limit of its own.
-    if matches!(ApiKey::try_from(endpoint.key), Ok(ApiKey::JoinGroup | ApiKey::SyncGroup)) {
+    if waits_for_members(endpoint.key) {
         return Ok(reply);
     }
     Ok(reply.map(|response| Ok(with_memory(response?, memory))))
+}
+
+/// Whether requests of this API wait for the other members of a group, for as long as their client likes.
+/// They must hold no memory meanwhile that those members need. What they bring is part of their group by
+/// then, whose size has a limit of its own.
+const fn waits_for_members(api_key: i16) -> bool {
+    api_key == ApiKey::JoinGroup as i16 || api_key == ApiKey::SyncGroup as i16
 }
 
 /// Passes as much of a request's memory to its response as that needs, and returns the rest to the budget.
@@ -144,7 +154,11 @@ fn with_memory(mut response: Response, mut memory: ReservedMemory) -> Response {
     if own_bytes > SMALL_RESPONSE_BYTES {
         memory.shrink_to(own_bytes);
         response.exempt_bytes += memory.grant().bytes;
+        // A consumer may pause for minutes in the middle of a response. That must delay somebody before the
+        // server gives it a deadline.
+        let delays_others = !memory.is_in_part_for_fetches;
         response.keep_until_sent(memory);
+        response.holds_memory &= delays_others;
     }
     response
 }
@@ -163,6 +177,10 @@ impl Service for BrokerService {
 
     fn admits_connection(&self, address: IpAddr) -> bool {
         self.broker.auth.admits_connection(address)
+    }
+
+    fn keeps_frame(&self, api_key: i16) -> bool {
+        !waits_for_members(api_key)
     }
 
     fn is_memory_short(&self) -> bool {

@@ -300,6 +300,24 @@ mod tests {
     }
 
     #[test]
+    fn waiting_frame_leaves_the_queue_when_the_open_part_can_cover_all_of_it() {
+        let budget = Budget::new(128 * MIB, 100 * MIB);
+        let address = FromAddress::default();
+        let mut frames: Vec<FrameMemory> = (0..64).map(|_| FrameMemory::new(&budget, PRODUCE, MIB)).collect();
+        for memory in &mut frames {
+            receive(memory, &address, MIB, MIB - 1);
+        }
+        let mut last = frames.pop().unwrap();
+        drop(frames);
+        assert_eq!(budget.waiting(), 1);
+
+        last.try_cover_whole(&address, MIB);
+
+        assert!(last.is_whole());
+        assert_eq!((budget.waiting(), budget.used_bytes()), (0, MIB));
+    }
+
+    #[test]
     fn the_largest_frame_fits_into_a_quarter_of_512_mib() {
         let budget = Budget::new(128 * MIB, 100 * MIB);
         assert!(budget.frame_bytes_max() >= 100 * MIB);

@@ -143,8 +143,9 @@ impl ConnectionTask {
                 let muted_until = Some(self.muted_until).filter(|until| *until > self.now);
                 let first = others.into_iter().flatten().chain(muted_until).fold(idle, Duration::min);
                 // Memory may become scarce in the meantime.
-                let may_be_short =
-                    matches!(self.next, NextRequest::Arriving(_)) || self.unread_since.is_some();
+                let may_be_short = matches!(self.next, NextRequest::Arriving(_))
+                    || self.unread_since.is_some()
+                    || self.holding.is_some();
                 if may_be_short { first.min(self.now.saturating_add(CHECK_INTERVAL)) } else { first }
             }
         }

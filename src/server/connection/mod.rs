@@ -426,6 +426,7 @@ impl ConnectionTask {
                 self.pipeline.push_ready(api_key, self.now, response);
             }
             Ok(Reply::Pending(response)) => {
+                let memory = if service.keeps_frame(api_key) { memory } else { None };
                 let frame = RequestFrame { bytes, _memory: memory };
                 self.pipeline.push_pending(api_key, concurrency, self.now, frame, response);
             }

@@ -126,7 +126,14 @@ impl Answer {
                 .collect::<Vec<_>>()
                 .join("\t")
         };
-        Self { code, lines: stdout.lines().filter(|line| !is_noise(line)).map(without_id).collect() }
+
+        // Kafka's log has an empty line after a stack trace. All tools share one JVM and its log, so whether
+        // such a trace is part of this tool's output depends on what has run before.
+        let previous = std::iter::once("").chain(stdout.lines());
+        let lines = stdout.lines().zip(previous);
+        let lines = lines.filter(|(line, previous)| !(line.is_empty() && previous.starts_with("\tat ")));
+        let lines = lines.map(|(line, _)| line).filter(|line| !is_noise(line));
+        Self { code, lines: lines.map(without_id).collect() }
     }
 
     fn sorted(self) -> Self {

@@ -329,6 +329,7 @@ fn member_that_waits_for_its_group_keeps_no_memory_of_the_budget() {
         target.broker.node.run(&["group", "list"]).ok().contains("sample-group")
     });
 
+    assert_eq!(target.broker.node.metric("ketcd_server_request_memory_bytes"), 0.0);
     assert!(
         target.response_bytes(&metadata.largest(&metadata.body.arrays()[0], Filling::Distinct)).is_some()
     );
