@@ -1,8 +1,8 @@
 //! The loggers of a process and their levels, as Kafka's tools see them (KIP-412). It does no I/O.
 //!
-//! A logger is [`ROOT`] or a module. A module without a level of its own has that of the nearest module above
-//! it. The levels come from the filter that the process was started with, and from changes at run time. For
-//! example, a broker starts with `info,ketcd::log=warn`, and an operator sets `root` to `DEBUG`. Then
+//! A logger is [`ROOT`] or a module. A module without a level of its own has the level of the nearest module
+//! above it. The levels come from the filter that the process was started with, and from changes at run time.
+//! For example, a broker starts with `info,ketcd::log=warn`, and an operator sets `root` to `DEBUG`. Then
 //! `ketcd::server` logs at `DEBUG`, and `ketcd::log::cleaner` stays at `WARN`.
 
 use std::collections::BTreeMap;
@@ -11,7 +11,7 @@ use tracing_subscriber::filter::{Directive, ParseError};
 
 use crate::types::enumeration;
 
-/// The logger from which all others inherit their level, including those of the libraries that ketcd uses.
+/// The logger from which all others inherit their level. It also applies to the libraries that ketcd uses.
 pub const ROOT: &str = "root";
 
 /// The modules whose level can be changed at run time. The list is fixed, because Kafka's tool refuses a

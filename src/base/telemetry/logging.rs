@@ -53,8 +53,8 @@ pub enum LoggingError {
     Ended,
 }
 
-/// The target of the line that reports a change of levels. Every filter lets it pass, so that nobody can
-/// silence the log without a trace in it.
+/// The target of the line that reports a change of levels. Every filter lets it pass, so the log always
+/// records who has turned its other lines off.
 const CHANGES_TARGET: &str = "ketcd::telemetry::logging";
 
 static STARTED: OnceLock<LogLevel> = OnceLock::new();

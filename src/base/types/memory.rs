@@ -127,7 +127,7 @@ impl MemoryBudget {
     }
 }
 
-type Acquire = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send + Sync>>;
+type Acquire = Pin<Box<dyn Future<Output = Result<OwnedSemaphorePermit, AcquireError>> + Send>>;
 
 /// The memory of one holder within a [`MemoryBudget`]. Dropping it returns everything.
 pub struct HeldMemory {

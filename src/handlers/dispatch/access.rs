@@ -102,8 +102,8 @@ impl Access {
         self.0.as_deref().map_or(all, |restricted| restricted.permissions.operations(all, kind, name))
     }
 
-    /// The operations that the client may do on the cluster, as a bit field. As in Kafka, a client that may
-    /// not describe the cluster is told of none.
+    /// The operations that the client may do on the cluster, as a bit field. As in Kafka, the field is 0
+    /// for a client that may not describe the cluster.
     pub fn cluster_operations(&self) -> i32 {
         if !self.sees(ResourceType::Cluster, CLUSTER) {
             return 0;

@@ -69,6 +69,12 @@ impl Response {
         self.chunks.iter().map(Bytes::len).sum()
     }
 
+    /// The bytes that count against a memory limit, which are all but [`Response::exempt_bytes`].
+    #[inline]
+    pub fn counted_bytes(&self) -> usize {
+        self.size_bytes().saturating_sub(self.exempt_bytes)
+    }
+
     /// Drops `guard` when the last byte is sent, or the connection ends.
     pub fn keep_until_sent(&mut self, guard: impl Send + 'static) {
         if let Some(last) = self.chunks.last_mut() {

@@ -150,12 +150,12 @@ const fn waits_for_members(api_key: i16) -> bool {
 
 /// Passes as much of a request's memory to its response as that needs, and returns the rest to the budget.
 fn with_memory(mut response: Response, mut memory: ReservedMemory) -> Response {
-    let own_bytes = response.size_bytes().saturating_sub(response.exempt_bytes);
-    if own_bytes > SMALL_RESPONSE_BYTES {
-        memory.shrink_to(own_bytes);
+    let counted_bytes = response.counted_bytes();
+    if counted_bytes > SMALL_RESPONSE_BYTES {
+        memory.shrink_to(counted_bytes);
         response.exempt_bytes += memory.grant().bytes;
-        // A consumer may pause for minutes in the middle of a response. That must delay somebody before the
-        // server gives it a deadline.
+        // A consumer may pause for minutes in the middle of a response. The server gives it a deadline
+        // only if other requests can wait for the memory of that response.
         let delays_others = !memory.is_in_part_for_fetches;
         response.keep_until_sent(memory);
         response.holds_memory &= delays_others;

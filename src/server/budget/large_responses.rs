@@ -35,7 +35,7 @@ impl LargeResponses {
     /// response of any size can be sent.
     #[inline]
     pub(crate) fn admit(&self, mut response: Response, is_for_broker: bool) -> Result<Response, CloseReason> {
-        let bytes = response.size_bytes().saturating_sub(response.exempt_bytes);
+        let bytes = response.counted_bytes();
         if bytes < LARGE_BYTES || is_for_broker {
             return Ok(response);
         }

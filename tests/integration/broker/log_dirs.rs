@@ -204,7 +204,7 @@ async fn cordon_applies_to_the_first_request_after_a_start_or_a_change() {
     assert_eq!(disks.cordon("").await, 0);
     assert_eq!(disks.create().await, 0);
 
-    // The dynamic value wins over that of the start.
+    // The dynamic value overrides the value with which the broker starts.
     disks.broker.stop().await;
     disks.broker = OwnBroker::start(&PathBuf::from(disks.paths.join(",")), &keys).await;
     disks.peer = connect(&disks.broker.address).await;

@@ -1,4 +1,4 @@
-//! What a client is told if it has only some of the permissions that a request needs.
+//! The responses to a client that has only some of the permissions that a request needs.
 
 use harness::client::{
     batch, connect, fetch_partition, fetch_request, named, produce_request, produce_values, values_of,

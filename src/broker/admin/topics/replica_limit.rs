@@ -8,8 +8,8 @@
 //! For example, the limit is 100, and a request has two topics of 60 partitions. The first topic reserves 60.
 //! The second topic waits, and is refused when the first one is in the image.
 //!
-//! A broker knows only its own reservations. To count those of other brokers, all creations in the cluster
-//! would have to take turns in etcd.
+//! A broker knows only its own reservations. To count the reservations of other brokers, all creations in the
+//! cluster would have to take turns in etcd.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
