@@ -191,8 +191,8 @@ mod tests;
 
 pub use append_options::{AppendOptions, Origin, VerificationGuard};
 pub use background::io_threads::Storage;
-pub use cleaner::Cleaned;
 pub use cleaner::filter::records_from;
+pub use cleaner::{Cleaned, DelayedLog};
 pub use dirs::strays::Stray;
 pub use dirs::{DirectoryInfo, LogDirs};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};

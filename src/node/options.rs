@@ -8,6 +8,7 @@ use ketcd_base::sys;
 use ketcd_base::sys::host::Limits;
 use ketcd_base::types::{BrokerId, Clock, random};
 use ketcd_base::warn;
+use ketcd_broker::admin::topics::INTERNAL_TOPICS;
 use ketcd_config::{BrokerConfig, Config, Dynamic, EtcdEndpoints};
 use ketcd_embedded_etcd::{self as embedded_etcd, EmbeddedEtcd, EmbeddedOptions};
 use ketcd_log::{LogDirsOptions, LogOptions, ScrubOptions, Storage};
@@ -87,6 +88,7 @@ pub fn log_dirs(config: &Config, node_id: BrokerId, clock: &Clock) -> LogDirsOpt
             high_watermark_checkpoint_interval: keys.replication.high_watermark_checkpoint_interval,
             hang_limit: keys.etcd.session_ttl,
             cleaner: config.cleaner(&Dynamic::default()),
+            replayed_topics: &INTERNAL_TOPICS,
             scrub: ScrubOptions {
                 interval_ms: keys.log_scrub_interval_ms,
                 bytes_per_second: keys.log_scrub_bytes_per_second,

@@ -79,6 +79,9 @@ metrics! {
     CLEANER_WRITTEN_BYTES = counter ketcd_log_cleaner_written_bytes;
     /// How long the last cleaning took (kafka.log:type=LogCleaner,name=max-clean-time-secs)
     CLEANER_LAST_RUN_SECONDS = gauge ketcd_log_cleaner_last_run_seconds;
+    /// Longest time for which a compacted log has been due for cleaning
+    /// (kafka.log:type=LogCleaner,name=max-compaction-delay-secs)
+    CLEANER_DELAY_MAX_SECONDS = gauge ketcd_log_cleaner_delay_max_seconds;
     /// Largest dirty ratio of a compacted log (kafka.log:type=LogCleanerManager,name=max-dirty-percent)
     CLEANER_DIRTY_RATIO_MAX = gauge ketcd_log_cleaner_dirty_ratio_max;
     /// Logs that cannot be cleaned until a restart

@@ -133,6 +133,8 @@ enumeration! {
         DamagedLogs => "damaged_logs",
         /// The log cleaner does not compact some logs of compacted topics.
         NotCompacted => "not_compacted",
+        /// A log has been due for compaction for as long as its `max.compaction.lag.ms`, or for an hour.
+        CompactionBehind => "compaction_behind",
         /// Some committed records are lost: no replica has them any more.
         LostRecords => "lost_records",
         /// The whole log of a partition is missing on all of its replicas, so an unknown number of records is
@@ -243,6 +245,7 @@ impl ProblemKind {
             | Self::EtcdAuthenticationOff
             | Self::LeadershipsDrained
             | Self::ProducersMany
+            | Self::CompactionBehind
             | Self::TokenKeysNotRead
             | Self::CertificateExpires
             | Self::CertificateNotReloaded

@@ -6,6 +6,12 @@
 use ketcd_base::types::Millis;
 use ketcd_config::TopicConfig;
 
+use super::space::ROLLED_BYTES_MIN;
+
+/// The active segment of a log that a coordinator replays is rolled at this size, whatever `segment.bytes`
+/// says. That setting cannot simply be lowered, because it also limits the size of a group's record.
+pub const REPLAYED_SEGMENT_BYTES: u32 = 4 << 20;
+
 /// The properties of a segment that the decision needs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct SegmentInfo {
@@ -13,21 +19,23 @@ pub struct SegmentInfo {
     pub size_bytes: u64,
     /// Largest timestamp; only used with `min.compaction.lag.ms`.
     pub largest_timestamp: Millis,
-    /// Timestamp of the first batch, -1 if unknown; only used with `max.compaction.lag.ms`.
-    pub first_timestamp: Millis,
+    /// The time from which `max.compaction.lag.ms` counts, if the segment is dirty and the topic has that lag.
+    pub first_timestamp: Option<Millis>,
 }
 
-/// The properties of a log that the decision needs.
-#[derive(Debug, Clone, Copy)]
-pub struct LogInfo<'a> {
-    /// In order, the active one last.
-    pub segments: &'a [SegmentInfo],
+/// The properties of a log that the decision needs. They are known without opening the log.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LogInfo {
     pub log_start: i64,
     pub log_end: i64,
     /// Records from here on are not committed or not decided: high watermark or last stable offset.
     pub stable_end: i64,
     /// The offset in `cleaner-offset-checkpoint`.
     pub checkpoint: Option<i64>,
+    pub active_base: i64,
+    pub active_bytes: u32,
+    /// Whether a coordinator reads the whole log when it takes the partition over.
+    pub is_replayed: bool,
     pub is_disk_full: bool,
 }
 
@@ -43,31 +51,50 @@ pub struct CleaningPlan {
     pub clean_bytes: u64,
     /// Bytes of the dirty part that may be cleaned.
     pub cleanable_bytes: u64,
-    /// `max.compaction.lag.ms` is exceeded.
-    pub is_overdue: bool,
-    /// The disk is full: the dirty part cannot grow to `min.cleanable.dirty.ratio`.
+    /// The dirty part is cleaned whatever `min.cleanable.dirty.ratio` says, because it has exceeded
+    /// `max.compaction.lag.ms`, or cannot grow on a full disk.
+    pub ignores_ratio: bool,
     pub is_disk_full: bool,
-    /// The checkpoint is invalid and must be replaced by `first_dirty`.
-    pub resets_checkpoint: bool,
+    /// The active segment should be rolled now, so that its records can be cleaned.
+    pub rolls: bool,
+    /// The log should not wait for other logs: it has exceeded `max.compaction.lag.ms`, or is replayed.
+    pub is_urgent: bool,
     /// The decision is valid until this time, unless the log changes.
     pub holds_until: Millis,
 }
 
-/// The first offset that was never cleaned, and whether the checkpoint is outside of the log.
-pub const fn first_dirty(checkpoint: Option<i64>, log_start: i64, log_end: i64) -> (i64, bool) {
-    match checkpoint {
-        // The part that was clean is truncated or deleted: everything needs cleaning.
-        Some(at) if at < log_start || at > log_end => (log_start, true),
-        Some(at) => (at, false),
-        None => (log_start, false),
+impl LogInfo {
+    /// Whether the part that was clean has been truncated or deleted, so that everything needs cleaning.
+    pub fn is_checkpoint_outside(&self) -> bool {
+        self.checkpoint.is_some_and(|at| at < self.log_start || at > self.log_end)
+    }
+
+    /// Returns the first offset that was never cleaned.
+    pub fn first_dirty(&self) -> i64 {
+        self.checkpoint.filter(|_| !self.is_checkpoint_outside()).unwrap_or(self.log_start)
+    }
+
+    /// Whether a plan could find something to do. If not, a closed log can stay closed.
+    pub fn may_be_due(&self, config: &TopicConfig) -> bool {
+        let first_dirty = self.first_dirty();
+        let may_roll = config.max_compaction_lag_ms < Millis::MAX || self.has_large_active_segment();
+        self.active_base.min(self.stable_end) > first_dirty || (self.log_end > first_dirty && may_roll)
+    }
+
+    /// Whether the active segment is rolled for its size. On a full disk, it may be what has filled the disk,
+    /// and no append will roll it.
+    const fn has_large_active_segment(&self) -> bool {
+        (self.is_disk_full && self.active_bytes >= ROLLED_BYTES_MIN)
+            || (self.is_replayed && self.active_bytes >= REPLAYED_SEGMENT_BYTES)
     }
 }
 
 impl CleaningPlan {
-    /// `LogCleanerManager.cleanableOffsets`, `maxCompactionDelay` and `LogToClean`.
-    pub fn of(info: LogInfo<'_>, config: &TopicConfig, now: Millis) -> Self {
-        let LogInfo { segments, log_start, log_end, stable_end, checkpoint, is_disk_full } = info;
-        let (first_dirty, resets_checkpoint) = first_dirty(checkpoint, log_start, log_end);
+    /// Plans the cleaning of a log with these `segments`, of which the last is active (Kafka's
+    /// `cleanableOffsets`, `maxCompactionDelay` and `LogToClean`).
+    pub fn of(info: &LogInfo, segments: &[SegmentInfo], config: &TopicConfig, now: Millis) -> Self {
+        let LogInfo { stable_end, is_disk_full, .. } = *info;
+        let first_dirty = info.first_dirty();
         let active_base = segments.last().map_or(0, |active| active.base_offset);
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
         let dirty = if active_base < first_dirty { &[] } else { from_floor(sealed, first_dirty) };
@@ -91,12 +118,13 @@ impl CleaningPlan {
             _ => active_base,
         };
 
-        let oldest = dirty.iter().map(|segment| segment.first_timestamp).filter(|first| *first > 0).min();
-        let lag = config.max_compaction_lag_ms.max(0);
-        let is_overdue = oldest.is_some_and(|oldest| oldest < now.saturating_sub(lag));
-        if !is_overdue && let Some(oldest) = oldest {
-            holds_until = holds_until.min(oldest.saturating_add(lag));
-        }
+        let deadline = |segment: &SegmentInfo| {
+            segment.first_timestamp.map(|first| first.saturating_add(config.max_compaction_lag_ms.max(0)))
+        };
+        let deadlines = [dirty.iter().filter_map(deadline).min(), segments.last().and_then(deadline)];
+        let [is_overdue, is_active_overdue] = deadlines.map(|at| at.is_some_and(|at| at < now));
+        let holds_until =
+            deadlines.into_iter().flatten().filter(|at| *at >= now).fold(holds_until, Millis::min);
 
         let sum = |segments: &[SegmentInfo]| segments.iter().map(|segment| segment.size_bytes).sum();
         let until = |segments: &[SegmentInfo], end: i64| {
@@ -110,9 +138,10 @@ impl CleaningPlan {
             first_uncleanable,
             clean_bytes: sum(clean),
             cleanable_bytes: sum(cleanable),
-            is_overdue,
+            ignores_ratio: is_overdue || is_disk_full,
             is_disk_full,
-            resets_checkpoint,
+            rolls: is_active_overdue || info.has_large_active_segment(),
+            is_urgent: is_overdue || is_active_overdue || info.is_replayed,
             holds_until,
         }
     }
@@ -124,10 +153,9 @@ impl CleaningPlan {
         if total == 0 { 0.0 } else { self.cleanable_bytes as f64 / total as f64 }
     }
 
-    /// Whether the log should be cleaned now.
-    pub fn is_due(&self, config: &TopicConfig) -> bool {
-        self.cleanable_bytes > 0
-            && (self.is_overdue || self.is_disk_full || self.ratio() > config.min_cleanable_dirty_ratio)
+    /// Whether the sealed segments should be cleaned now.
+    pub fn should_clean(&self, config: &TopicConfig) -> bool {
+        self.cleanable_bytes > 0 && (self.ignores_ratio || self.ratio() > config.min_cleanable_dirty_ratio)
     }
 }
 
@@ -150,25 +178,26 @@ mod tests {
                 base_offset: i * 10,
                 size_bytes: 100,
                 largest_timestamp: NOW - 1000 + i * 100,
-                first_timestamp: NOW - 1050 + i * 100,
+                first_timestamp: Some(NOW - 1050 + i * 100),
             })
             .collect()
     }
 
+    fn info(stable_end: i64, checkpoint: Option<i64>) -> LogInfo {
+        LogInfo {
+            log_start: 0,
+            log_end: 45,
+            stable_end,
+            checkpoint,
+            active_base: 40,
+            active_bytes: 100,
+            is_replayed: false,
+            is_disk_full: false,
+        }
+    }
+
     fn plan(stable_end: i64, checkpoint: Option<i64>, config: &TopicConfig) -> CleaningPlan {
-        let segments = segments();
-        CleaningPlan::of(
-            LogInfo {
-                segments: &segments,
-                log_start: 0,
-                log_end: 45,
-                stable_end,
-                checkpoint,
-                is_disk_full: false,
-            },
-            config,
-            NOW,
-        )
+        CleaningPlan::of(&info(stable_end, checkpoint), &segments(), config, NOW)
     }
 
     #[test]
@@ -179,7 +208,7 @@ mod tests {
         assert_eq!((some.first_uncleanable, some.cleanable_bytes), (20, 200), "whole segments only");
         let none = plan(5, None, &config());
         assert_eq!((none.first_uncleanable, none.cleanable_bytes), (0, 0));
-        assert!(!none.is_due(&config()));
+        assert!(!none.should_clean(&config()));
     }
 
     #[test]
@@ -187,8 +216,8 @@ mod tests {
         let plan = plan(45, Some(20), &config());
         assert_eq!((plan.first_dirty, plan.clean_bytes, plan.cleanable_bytes), (20, 200, 200));
         assert!((plan.ratio() - 0.5).abs() < f64::EPSILON);
-        assert!(!plan.is_due(&config()), "Kafka requires more than the minimum");
-        assert!(plan.is_due(&TopicConfig { min_cleanable_dirty_ratio: 0.49, ..config() }));
+        assert!(!plan.should_clean(&config()), "Kafka requires more than the minimum");
+        assert!(plan.should_clean(&TopicConfig { min_cleanable_dirty_ratio: 0.49, ..config() }));
     }
 
     #[test]
@@ -202,19 +231,22 @@ mod tests {
     #[test]
     fn records_beyond_max_lag_are_cleaned_with_any_ratio() {
         let config = TopicConfig { max_compaction_lag_ms: 900, min_cleanable_dirty_ratio: 1.0, ..config() };
-        assert!(plan(45, None, &config).is_due(&config));
+        assert!(plan(45, None, &config).should_clean(&config));
         let later = plan(45, Some(20), &config);
-        assert!(!later.is_overdue && !later.is_due(&config));
+        assert!(!later.is_urgent && !later.should_clean(&config));
         assert_eq!(later.holds_until, NOW - 850 + 900);
     }
 
     #[test]
     fn checkpoint_outside_of_log_is_ignored() {
         for (checkpoint, expected) in [(Some(46), 0), (Some(45), 45), (Some(0), 0)] {
-            let plan = plan(45, checkpoint, &config());
-            assert_eq!((plan.first_dirty, plan.resets_checkpoint), (expected, checkpoint == Some(46)));
+            let info = info(45, checkpoint);
+            assert_eq!(
+                (info.first_dirty(), info.is_checkpoint_outside()),
+                (expected, checkpoint == Some(46))
+            );
         }
-        assert_eq!(first_dirty(Some(3), 5, 9), (5, true));
+        assert_eq!(LogInfo { log_start: 5, ..info(45, Some(3)) }.first_dirty(), 5);
         let caught_up = plan(45, Some(45), &config());
         assert_eq!((caught_up.cleanable_bytes, caught_up.clean_bytes), (0, 500));
     }

@@ -3,6 +3,14 @@
 //!
 //! Pure functions on bytes. Offsets never change; a batch keeps its base and last offset, so that its
 //! sequences do not change.
+//!
+//! A tombstone is *applied* when a cleaning has had its key in the map, and so has removed the older values of
+//! that key. Only then does its batch get a *delete horizon*, which is `delete.retention.ms` later. A consumer
+//! that has read an older value thus has that much time to reach the tombstone.
+//!
+//! A horizon in the dirty part of a log proves nothing about this log. Kafka and ketcd 0.6.0 also give one to
+//! batches beyond the map, and a follower copies the horizons of its leader. So such a horizon never expires,
+//! and is replaced when the batch is applied.
 
 use std::collections::HashMap;
 
@@ -32,15 +40,17 @@ pub struct LastRecord {
 #[derive(Debug, Clone)]
 pub struct Filter<'a> {
     pub map: &'a OffsetMap,
+    /// Earlier cleanings have applied the records before this offset.
+    pub first_dirty: i64,
     pub now: Millis,
-    /// When the tombstones expire that are cleaned for the first time.
+    /// When the tombstones expire that this cleaning applies.
     pub delete_horizon: Millis,
     /// Active producers: the batch with the last sequence of each is kept, if necessary as an empty batch.
     pub producers: &'a HashMap<i64, LastRecord>,
     /// The end of the part that may be cleaned: its last batch is kept, if necessary as an empty batch, and
     /// later ones do not change.
     pub upper: i64,
-    pub transactions: CleanedTransactions,
+    pub transactions: CleanedTransactions<'a>,
     /// Records that should be gone may stay in the log. Tombstones and markers are then kept, and get no
     /// delete horizon.
     pub has_left_records: bool,
@@ -59,6 +69,21 @@ pub enum BatchRetention {
     Whole,
     /// The batch is replaced by one with this header and these bytes.
     Part(Box<BatchHeader>, Vec<u8>),
+}
+
+impl BatchRetention {
+    /// Returns what is left of the batch with this `header` and these `bytes`.
+    pub fn kept<'a>(
+        &'a self,
+        header: &'a BatchHeader,
+        bytes: &'a [u8],
+    ) -> Option<(&'a BatchHeader, &'a [u8])> {
+        match self {
+            Self::Nothing => None,
+            Self::Whole => Some((header, bytes)),
+            Self::Part(header, bytes) => Some((header, bytes)),
+        }
+    }
 }
 
 /// Reads the marker of a control batch; `None` if its record was removed.
@@ -108,16 +133,31 @@ impl Filter<'_> {
             }
             return Ok(empty(header));
         }
-        let starts_horizon = (has_tombstone || (discardable && is_control))
-            && header.delete_horizon_ms().is_none()
-            && !self.has_left_records;
-        let is_whole = !is_kept.contains(&false);
-        if is_whole && !starts_horizon {
+        let horizon = self.horizon_of(header, has_tombstone || (discardable && is_control));
+        if !is_kept.contains(&false) && horizon == header.delete_horizon_ms() {
             return Ok(BatchRetention::Whole);
         }
-        let horizon = starts_horizon.then_some(self.delete_horizon);
         let all = records::walk(&plain, header.record_count).map_while(Result::ok);
         rebuild(header, all.zip(is_kept).filter_map(|(record, keeps)| keeps.then_some(record)), horizon)
+    }
+
+    /// Returns the delete horizon that a batch has after this cleaning. `can_expire` says whether the batch
+    /// keeps a tombstone, or is the marker of a transaction without records.
+    fn horizon_of(&self, header: &BatchHeader, can_expire: bool) -> Option<Millis> {
+        let is_applied = header.last_offset() <= self.map.latest_offset() && !self.has_left_records;
+        if !is_applied {
+            return header.delete_horizon_ms();
+        }
+        // A follower can have a marker with its leader's horizon, and still have records of that transaction.
+        if !can_expire {
+            return header.delete_horizon_ms().filter(|_| !header.is_control());
+        }
+        self.trusted_horizon(header).or(Some(self.delete_horizon))
+    }
+
+    /// Returns the delete horizon of a batch that an earlier cleaning of this log has applied.
+    fn trusted_horizon(&self, header: &BatchHeader) -> Option<Millis> {
+        header.delete_horizon_ms().filter(|_| header.last_offset() < self.first_dirty)
     }
 
     /// `Cleaner.shouldRetainRecord`.
@@ -134,7 +174,7 @@ impl Filter<'_> {
 
     /// Whether a tombstone or the marker of this batch is removed, which is then noted.
     fn expires(&mut self, header: &BatchHeader) -> bool {
-        let is_due = header.delete_horizon_ms().is_some_and(|horizon| horizon <= self.now);
+        let is_due = self.trusted_horizon(header).is_some_and(|horizon| horizon <= self.now);
         if !is_due || header.next_offset() > self.kept_from {
             return false;
         }
@@ -164,7 +204,7 @@ pub fn records_from(header: BatchHeader, bytes: Bytes, start: i64) -> Result<(Ba
     let plain = records::plain(&header, &bytes)?;
     let all = records::walk(&plain, header.record_count).map_while(Result::ok);
     let kept = all.filter(|record| header.base_offset + i64::from(record.offset_delta) >= start);
-    Ok(match rebuild(&header, kept, None)? {
+    Ok(match rebuild(&header, kept, header.delete_horizon_ms())? {
         BatchRetention::Part(header, bytes) => (*header, bytes.into()),
         BatchRetention::Whole | BatchRetention::Nothing => (header, bytes.clone()),
     })
@@ -181,8 +221,8 @@ fn empty(header: &BatchHeader) -> BatchRetention {
     finished(header, &[])
 }
 
-/// Encodes the batch with the records `kept` only. `horizon` becomes its base timestamp, and the records'
-/// deltas are relative to it.
+/// Encodes the batch with the records `kept` only, and with this delete `horizon`. A horizon takes the place
+/// of the base timestamp, so the records' deltas are then relative to it.
 fn rebuild<'a>(
     header: &BatchHeader,
     kept: impl Iterator<Item = RecordView<'a>>,
@@ -202,9 +242,9 @@ fn rebuild<'a>(
             put_shifted(&mut plain, &record, shift).ok_or("a record cannot be read")?;
         }
     }
-    let attributes = header.attributes | if horizon.is_some() { ATTRIBUTE_DELETE_HORIZON } else { 0 };
+    let horizon_attribute = if horizon.is_some() { ATTRIBUTE_DELETE_HORIZON } else { 0 };
     let header = BatchHeader {
-        attributes,
+        attributes: (header.attributes & !ATTRIBUTE_DELETE_HORIZON) | horizon_attribute,
         base_timestamp,
         max_timestamp: if header.has_log_append_time() { header.max_timestamp } else { max_timestamp },
         record_count,

@@ -9,28 +9,37 @@
 //! | file | concept |
 //! |---|---|
 //! | `choose` | which part of a log may be cleaned, and whether it is due (pure) |
-//! | `offset_map` | the newest offset of every key, in bounded memory |
-//! | `transactions` | aborted transactions and their markers (pure) |
-//! | `filter` | the records of a batch that are kept (pure) |
-//! | `source`, `target` | the segments that are read, and the segment that is written |
+//! | `planner` | the facts about a log that `choose` needs, and the last plan of each log |
+//! | `schedule` | the order of the logs that are due, and how long they wait (pure) |
+//! | `obstacles` | the logs whose cleaning has failed |
+//! | `threads`, `control` | the threads, their loop and their I/O limit |
 //! | `run` | one cleaning of one log |
+//! | `offset_map` | the newest offset of every key, in bounded memory |
+//! | `rewrite` | which segments are written again, and which of them are merged |
+//! | `filter` | the records of a batch that are kept, and when tombstones expire (pure) |
+//! | `transactions` | aborted transactions and their markers (pure) |
+//! | `source`, `target` | the segments that are read, and the segment that is written |
 //! | `space` | what changes on a full disk |
-//! | `threads` | the threads, their I/O limit, the choice of the next log |
 //!
-//! Read first: `run`, then `filter`, then `recovery::swap` of the log, which replaces the segments
-//! (rule S11).
+//! Read first: `run`, then `rewrite` and `filter`, then `recovery::swap` of the log, which replaces the
+//! segments (rule S11).
 
 mod choose;
+mod control;
 pub(super) mod filter;
+mod obstacles;
 mod offset_map;
+mod planner;
+mod rewrite;
 mod run;
+mod schedule;
 mod source;
 mod space;
-
 mod target;
 pub(super) mod threads;
 mod transactions;
 
+pub use control::DelayedLog;
 pub use run::Cleaned;
 
 use super::error::Unusable;

@@ -1,27 +1,25 @@
-//! One cleaning of one log: builds the map of the keys in the dirty part, then rewrites every segment up to
-//! there, group by group (Kafka's `Cleaner`).
+//! One cleaning of one log: builds the map of the keys in the dirty part, and applies it to every segment up
+//! to there (Kafka's `Cleaner`).
 
 use std::collections::HashMap;
 use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::TopicPartition;
+use ketcd_base::types::{Millis, TopicPartition};
 use ketcd_config::{CleanerConfig, TopicConfig};
 use ketcd_protocol::records;
-use ketcd_protocol::records::batch::BatchHeader;
 
+use super::Stopped;
 use super::choose::CleaningPlan;
-use super::filter::{self, BatchRetention, Filter, LastRecord};
+use super::control::{Control, Turn};
+use super::filter::{self, Filter, LastRecord};
 use super::offset_map::OffsetMap;
+use super::rewrite::Rewriter;
 use super::source::{IoThrottle, Source};
-use super::target::Target;
-use super::threads::Control;
 use super::transactions::CleanedTransactions;
-use super::{Stopped, space};
 use crate::AbortedTransaction;
 use crate::error::{ReadError, Unusable};
-use crate::format::file_names::SegmentFile;
 use crate::format::offset;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
@@ -30,6 +28,9 @@ use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer_queue::WriterState;
 use crate::segment::Segment;
 use crate::segment::list::Notes;
+
+/// The largest map of keys for a cleaning that interrupts another one. It holds 157,000 keys.
+const INTERRUPTING_MAP_BYTES: u64 = 4 << 20;
 
 /// The result of a cleaning.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -49,15 +50,11 @@ pub struct Cleaned {
 }
 
 /// Cleans `log` as `plan` describes. Waits for the disk, and for the log's writer.
-pub fn clean(
-    log: &Arc<Log>,
-    plan: &CleaningPlan,
-    config: &CleanerConfig,
-    control: &Control,
-) -> Result<Cleaned, Stopped> {
+pub fn clean(log: &Arc<Log>, plan: &CleaningPlan, turn: Turn, control: &Control) -> Result<Cleaned, Stopped> {
     let started = log.log_dir().clock.elapsed();
-    let pace = IoThrottle::new(log, control);
-    let run = Run { log, config, control, topic: log.config(), pace: &pace };
+    let pace = IoThrottle::new(log, turn, control);
+    let run =
+        Run { log, config: control.config.load_full(), topic: log.config(), pace: &pace, control, turn };
     let (end_offset, keys) = match run.clean(plan) {
         Err(bad @ Stopped::Bad { .. }) => {
             // If the log is being truncated or deleted, missing bytes are no damage: wait for the end of
@@ -77,21 +74,13 @@ pub fn clean(
     })
 }
 
-struct Run<'a> {
-    log: &'a Arc<Log>,
-    config: &'a CleanerConfig,
+pub struct Run<'a> {
+    pub log: &'a Arc<Log>,
+    pub config: Arc<CleanerConfig>,
+    pub topic: Arc<TopicConfig>,
+    pub pace: &'a IoThrottle<'a>,
     control: &'a Control,
-    topic: Arc<TopicConfig>,
-    pace: &'a IoThrottle<'a>,
-}
-
-/// When the files of replaced segments are removed.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum DeleteWhen {
-    /// After `file.delete.delay.ms`.
-    Later,
-    /// After the swap, because the disk is short of space.
-    Now,
+    turn: Turn,
 }
 
 /// What was done with one map of keys.
@@ -185,15 +174,11 @@ impl Run<'_> {
         self.store_checkpoint(dirty.start, true)?;
 
         let producers = self.producers(dirty.end)?;
-        let mut filter = Filter {
+        let filter = Filter {
             map: &map,
+            first_dirty: dirty.start,
             now: self.log.log_dir().clock.earliest_ms(),
-            delete_horizon: self
-                .log
-                .log_dir()
-                .clock
-                .latest_ms()
-                .saturating_add(self.topic.delete_retention_ms),
+            delete_horizon: Millis::MAX,
             producers: &producers,
             upper: dirty.end,
             transactions: CleanedTransactions::new(&aborted),
@@ -201,48 +186,8 @@ impl Run<'_> {
             kept_from: i64::MAX,
             removed_end: None,
         };
-        let replaced = if self.log.log_dir().is_full() { DeleteWhen::Now } else { DeleteWhen::Later };
-        // The loop owns the segments: the disk gets the space of a replaced one back only when its map is
-        // dropped.
-        for group in self.groups(sources) {
-            filter.kept_from = self.log.lock_expiry().kept_from(self.log.log_dir().clock.elapsed());
-            let bytes = group.iter().map(|segment| u64::from(segment.size_bytes())).sum();
-            if !filter.has_left_records && self.log.log_dir().check_space(bytes).is_ok() {
-                self.clean_group(&group, &newest, &mut filter, replaced)?;
-                continue;
-            }
-            for segment in group {
-                self.clean_if_it_fits(segment, &newest, &mut filter)?;
-            }
-        }
-        Ok(Pass { end_offset, keys: map.len(), is_complete: !filter.has_left_records })
-    }
-
-    /// Cleans one segment on a disk that is short of space. It is read twice: first to learn how much of it
-    /// is kept.
-    fn clean_if_it_fits(
-        &self,
-        segment: Arc<Segment>,
-        newest: &Arc<Segment>,
-        filter: &mut Filter<'_>,
-    ) -> Result<(), Stopped> {
-        let mut from_its_start = filter.clone();
-        let Some(kept_bytes) = self.kept_bytes(&segment, filter)? else { return Ok(()) };
-        if space::has_room(&self.log.log_dir(), kept_bytes)? {
-            return self.clean_group(&[segment], newest, &mut from_its_start, DeleteWhen::Now);
-        }
-        filter.has_left_records = true;
-        Ok(())
-    }
-
-    /// The size of a segment after its cleaning; `None` if everything is kept.
-    fn kept_bytes(&self, segment: &Arc<Segment>, filter: &mut Filter<'_>) -> Result<Option<u64>, Stopped> {
-        let mut size = 0;
-        let is_same = self.each_kept(segment, filter, |_, bytes| {
-            size += bytes.len() as u64;
-            Ok(())
-        })?;
-        Ok((!is_same).then_some(size))
+        let is_complete = Rewriter::new(self, filter, newest).clean(sources)?;
+        Ok(Pass { end_offset, keys: map.len(), is_complete })
     }
 
     /// The aborted transactions with records in the dirty part, in the order of their first offsets.
@@ -271,7 +216,11 @@ impl Run<'_> {
     ) -> Result<OffsetMap, Stopped> {
         // No batch of the dirty part has more records than offsets.
         let records = u64::try_from(upper - first_dirty).unwrap_or_default();
-        let mut map = OffsetMap::new(records, self.config.map_bytes(), self.config.load_factor);
+        let map_bytes = match self.turn {
+            Turn::Whole => self.config.map_bytes(),
+            Turn::Interruption => self.config.map_bytes().min(INTERRUPTING_MAP_BYTES),
+        };
+        let mut map = OffsetMap::new(records, map_bytes, self.config.load_factor);
         // The scan would not find the marker of a transaction that has ended in an earlier segment.
         let aborted: Vec<_> = aborted.iter().filter(|one| one.last_offset >= first_dirty).copied().collect();
         let mut transactions = CleanedTransactions::new(&aborted);
@@ -318,123 +267,6 @@ impl Run<'_> {
         Ok(map)
     }
 
-    /// Groups of adjacent segments that together fit into one segment (`groupSegmentsBySize`).
-    fn groups(&self, all: Vec<Arc<Segment>>) -> Vec<Vec<Arc<Segment>>> {
-        let index_bytes = |segment: &Segment, kind: SegmentFile| {
-            let path = kind.path(&self.log.directory(), segment.base_offset());
-            self.log.log_dir().volume.file_size(&path).ok().flatten().unwrap_or_default()
-        };
-        let most = u64::from(self.topic.segment_bytes);
-        let index_most = u64::from(self.topic.segment_index_bytes);
-        let mut groups = Vec::new();
-        let mut sources = all.as_slice();
-        while let Some(first) = sources.first() {
-            let mut size = 0;
-            let mut index = 0;
-            let mut times = 0;
-            let mut count = 0;
-            for segment in sources {
-                size += u64::from(segment.size_bytes());
-                index += index_bytes(segment, SegmentFile::Index);
-                times += index_bytes(segment, SegmentFile::TimeIndex);
-                let is_far = segment.end_offset() - 1 - first.base_offset() > i64::from(i32::MAX);
-                if count > 0 && (size > most || index > index_most || times > index_most || is_far) {
-                    break;
-                }
-                count += 1;
-            }
-            let Some((group, rest)) = sources.split_at_checked(count) else { break };
-            groups.push(group.to_vec());
-            sources = rest;
-        }
-        groups
-    }
-
-    /// Writes the kept records of a group into one segment, which replaces the group. `newest`: the last
-    /// segment with records in the map.
-    fn clean_group(
-        &self,
-        group: &[Arc<Segment>],
-        newest: &Arc<Segment>,
-        filter: &mut Filter<'_>,
-        replaced: DeleteWhen,
-    ) -> Result<(), Stopped> {
-        let Some(first) = group.first() else { return Ok(()) };
-        self.pace.needs(first);
-        self.pace.check()?;
-        let base = first.base_offset();
-        let buffer = self.config.write_buffer_bytes();
-        let target = self.with_log(move |log, _| Target::create(log, base, buffer))??;
-        match self.fill(group, filter, target) {
-            // Nothing was removed: keep the segment.
-            Ok(None) => self.with_log(move |log, _| swap::discard(log, base)),
-            Ok(Some(mut finished)) => {
-                let sources = group.to_vec();
-                let newest = Arc::clone(newest);
-                // Such a pass cleans each segment alone and keeps every marker.
-                finished.keeps_txn_index = filter.has_left_records;
-                finished.removed_end = filter.removed_end.take();
-                let keys_end = offset(filter.map.latest_offset() + 1);
-                self.with_log(move |log, state| {
-                    if !log.has_segment(&newest) {
-                        // The log was truncated: the older records are the newest ones again.
-                        swap::discard(log, base);
-                        return Err(Stopped::Aborted);
-                    }
-                    swap::swap(log, state, &sources, &finished, keys_end)?;
-                    if replaced == DeleteWhen::Now {
-                        swap::remove_replaced(log, &sources);
-                    }
-                    Ok(())
-                })?
-            }
-            Err(stopped) => {
-                // If the log is gone, so are its files.
-                let _ = self.with_log(move |log, _| swap::discard(log, base));
-                Err(stopped)
-            }
-        }
-    }
-
-    /// Returns `None` if the group is a single segment of which everything is kept.
-    fn fill(
-        &self,
-        group: &[Arc<Segment>],
-        filter: &mut Filter<'_>,
-        mut target: Target,
-    ) -> Result<Option<swap::CleanedSegment>, Stopped> {
-        let mut is_same = group.len() == 1;
-        for segment in group {
-            let add = |header: &BatchHeader, bytes: &[u8]| target.add(self.log, self.pace, header, bytes);
-            is_same &= self.each_kept(segment, filter, add)?;
-        }
-        if is_same { Ok(None) } else { target.finish(self.log, self.pace).map(Some) }
-    }
-
-    /// Calls `each` with what is kept of every batch of a segment. Returns whether everything is kept.
-    fn each_kept(
-        &self,
-        segment: &Arc<Segment>,
-        filter: &mut Filter<'_>,
-        mut each: impl FnMut(&BatchHeader, &[u8]) -> Result<(), Stopped>,
-    ) -> Result<bool, Stopped> {
-        let mut is_same = true;
-        self.pace.needs(segment);
-        let source = Source::open(self.log, segment)?;
-        source.batches(self.pace, |position, header, bytes| {
-            match filter.keep(header, bytes).map_err(|reason| source.bad(position, reason))? {
-                BatchRetention::Nothing => is_same = false,
-                BatchRetention::Whole => each(header, bytes)?,
-                BatchRetention::Part(header, bytes) => {
-                    is_same = false;
-                    each(&header, &bytes)?;
-                }
-            }
-            Ok(true)
-        })?;
-        Ok(is_same)
-    }
-
     /// The active producers whose last batch may be in the part to clean.
     fn producers(&self, upper: i64) -> Result<HashMap<i64, LastRecord>, Stopped> {
         let producers = self.with_log(move |log, state| {
@@ -464,7 +296,13 @@ impl Run<'_> {
         Ok(())
     }
 
-    fn with_log<T: Send + 'static>(
+    /// Removes the files of the cleaned segment at `base`, which will not be swapped in.
+    pub fn discard(&self, base: i64) {
+        // If the log is gone, so are its files.
+        let _ = self.with_log(move |log, _| swap::discard(log, base));
+    }
+
+    pub fn with_log<T: Send + 'static>(
         &self,
         work: impl FnOnce(&Arc<Log>, &mut WriterState) -> T + Send + 'static,
     ) -> Result<T, Stopped> {

@@ -2,12 +2,13 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
+use std::time::Duration;
 
 use ketcd_base::sys::Map;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 use super::Stopped;
-use super::threads::Control;
+use super::control::{Control, Turn};
 use crate::error::Unusable;
 use crate::format::file_names::SegmentFile;
 use crate::partition_log::Log;
@@ -17,7 +18,8 @@ use crate::segment::scan::{Scan, ScanOptions, continues, next_position, read_ahe
 /// Bytes between two checks whether the cleaning should continue.
 const CHUNK_BYTES: usize = 256 << 10;
 
-/// Counts the bytes that a cleaning reads and writes, limits its rate, and stops it.
+/// Counts the bytes that a cleaning reads and writes, limits its rate, lets urgent logs interrupt it, and
+/// stops it.
 pub struct IoThrottle<'a> {
     log: &'a Arc<Log>,
     control: &'a Control,
@@ -26,10 +28,12 @@ pub struct IoThrottle<'a> {
     pub read: Cell<u64>,
     pub written: Cell<u64>,
     since_check: Cell<usize>,
+    /// The earliest time of the next interruption, on [`ketcd_base::types::Clock::elapsed`].
+    next_interruption: Cell<Duration>,
 }
 
 impl<'a> IoThrottle<'a> {
-    pub const fn new(log: &'a Arc<Log>, control: &'a Control) -> Self {
+    pub fn new(log: &'a Arc<Log>, turn: Turn, control: &'a Control) -> Self {
         Self {
             log,
             control,
@@ -37,6 +41,7 @@ impl<'a> IoThrottle<'a> {
             read: Cell::new(0),
             written: Cell::new(0),
             since_check: Cell::new(0),
+            next_interruption: Cell::new(if turn == Turn::Whole { Duration::ZERO } else { Duration::MAX }),
         }
     }
 
@@ -65,8 +70,20 @@ impl<'a> IoThrottle<'a> {
         }
         self.since_check.set(0);
         self.check()?;
-        self.control.wait_for_rate(since, self.log.log_dir().clock.elapsed());
+        self.control.wait_for_rate(since);
+        self.allow_interruption();
         Ok(())
+    }
+
+    /// Lets urgent logs be cleaned now, as long as this cleaning keeps half of the thread's time.
+    fn allow_interruption(&self) {
+        let now = || self.log.log_dir().clock.elapsed();
+        let began = now();
+        if began >= self.next_interruption.get() {
+            self.control.interrupt(self.log);
+            let ended = now();
+            self.next_interruption.set(ended + ended.saturating_sub(began));
+        }
     }
 
     /// Fails if the cleaning was stopped or the log lost the needed segment.

@@ -1,6 +1,6 @@
 //! Aborted transactions and their markers during compaction (Kafka's `CleanedTransactionMetadata`).
 
-use std::collections::{BTreeMap, HashSet, VecDeque};
+use std::collections::{BTreeMap, HashSet};
 
 use ketcd_protocol::records::batch::BatchHeader;
 use ketcd_protocol::records::marker::Marker;
@@ -9,19 +9,19 @@ use crate::AbortedTransaction;
 
 /// The state of transactions during a scan of whole batches from the start.
 #[derive(Debug, Clone, Default)]
-pub struct CleanedTransactions {
+pub struct CleanedTransactions<'a> {
     /// Aborted transactions that begin later in the scan.
-    aborted: VecDeque<AbortedTransaction>,
+    aborted: &'a [AbortedTransaction],
     /// Open aborted transactions by producer, and whether the scan has seen a batch of them.
     aborting: BTreeMap<i64, bool>,
     /// Producers with batches of an open committed transaction.
     committing: HashSet<i64>,
 }
 
-impl CleanedTransactions {
+impl<'a> CleanedTransactions<'a> {
     /// `aborted` is sorted by first offset.
-    pub fn new(aborted: &[AbortedTransaction]) -> Self {
-        Self { aborted: aborted.iter().copied().collect(), ..Self::default() }
+    pub fn new(aborted: &'a [AbortedTransaction]) -> Self {
+        Self { aborted, ..Self::default() }
     }
 
     /// Adds a data batch. Returns true if it belongs to an aborted transaction, so that its records can be
@@ -52,7 +52,10 @@ impl CleanedTransactions {
     }
 
     fn begin_up_to(&mut self, offset: i64) {
-        while let Some(next) = self.aborted.pop_front_if(|next| next.first_offset <= offset) {
+        while let [next, later @ ..] = self.aborted
+            && next.first_offset <= offset
+        {
+            self.aborted = later;
             self.aborting.entry(next.producer_id).or_default();
         }
     }

@@ -153,6 +153,7 @@ impl HousekeepingState {
         self.pass_moved_logs_on(&shared.registry, log_dir);
         self.active.extend(shared.registry.take_activated(log_dir));
         self.active.iter().for_each(maintain);
+        shared.cleaner.wake_if_needed(&self.active);
         self.sync_points(log_dir);
         if self.number.is_multiple_of(UNMAP_ROUNDS) {
             log_dir.sendable_files.lock().clear();

@@ -172,7 +172,7 @@ impl LogDirs {
         let logs = Arc::default();
         let shared = Arc::new(LogDirsInner {
             node_id: options.node_id,
-            clock: options.clock,
+            clock: options.clock.clone(),
             storage: options.storage,
             rounds: opened.log_dirs.iter().map(|_| Mutex::default()).collect(),
             log_dirs: opened.log_dirs,
@@ -193,7 +193,7 @@ impl LogDirs {
             hang_began: Notify::new(),
             failure_listener: Callback::default(),
             housekeeper: Mutex::new(None),
-            cleaner: Cleaner::new(options.options.cleaner.clone(), Arc::clone(&logs)),
+            cleaner: Cleaner::new(options.options.cleaner.clone(), Arc::clone(&logs), options.clock),
             logs,
             options: options.options,
             moves: opened.moves.into_moves(),

@@ -14,7 +14,7 @@ use ketcd_config::CleanerConfig;
 use super::LogDirs;
 use crate::format::file_names::DAMAGE_REPORT;
 use crate::moves::{FutureLog, MoveError};
-use crate::{Cleaned, Log, SettingsChecks};
+use crate::{Cleaned, DelayedLog, Log, SettingsChecks};
 
 impl LogDirs {
     pub fn settings_checks(&self) -> Option<&SettingsChecks> {
@@ -34,6 +34,12 @@ impl LogDirs {
     /// The logs that the cleaner skips because they cannot be cleaned.
     pub fn uncleanable(&self) -> HashSet<TopicPartition> {
         self.shared.cleaner.uncleanable()
+    }
+
+    /// Returns the logs that have been due for cleaning for as long as their `max.compaction.lag.ms`, or for
+    /// an hour. The log with the longest delay comes first.
+    pub fn delayed_cleanings(&self) -> Vec<DelayedLog> {
+        self.shared.cleaner.delayed()
     }
 
     /// Cleans the log that needs cleaning most, on the calling thread. `None` if no log is due. For tests and

@@ -93,6 +93,9 @@ pub struct LogOptions {
     pub hang_limit: Duration,
     /// Initial configuration of the log cleaner.
     pub cleaner: CleanerConfig,
+    /// The compacted topics of which a coordinator reads a whole log when it takes over. The cleaner keeps
+    /// these logs short: it rolls them early, and cleans them before other logs.
+    pub replayed_topics: &'static [&'static str],
     /// How segments are scrubbed.
     pub scrub: ScrubOptions,
     /// `None` if the settings of the logs are always current, because no broker runs.
@@ -113,6 +116,7 @@ impl Default for LogOptions {
             open_logs_max: usize::MAX,
             hang_limit: Duration::MAX,
             cleaner: CleanerConfig::default(),
+            replayed_topics: &[],
             scrub: ScrubOptions::default(),
             settings_checks: None,
         }

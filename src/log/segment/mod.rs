@@ -25,7 +25,7 @@ mod verified_ranges;
 
 use std::ops::Range;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, Weak};
+use std::sync::{Arc, OnceLock, Weak};
 
 use arc_swap::ArcSwapOption;
 pub(super) use extension::step;
@@ -68,6 +68,8 @@ pub(super) struct Segment {
     /// match.
     tail: AtomicU64,
     largest_timestamp: AtomicI64,
+    /// The time from which `max.compaction.lag.ms` counts, once the cleaner has looked it up.
+    pub first_written: OnceLock<Millis>,
     /// This process has recently written the batches from this position on, so they need no check for damage
     /// while they stay in the page cache.
     written_from: AtomicU32,

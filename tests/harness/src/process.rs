@@ -219,17 +219,26 @@ impl Process {
 
     /// The bytes that the process has read from disks.
     pub fn read_bytes(&self) -> usize {
-        read_bytes_of(Path::new(&format!("/proc/{}", self.pid())))
+        io_figure_of(Path::new(&format!("/proc/{}", self.pid())), "read_bytes")
     }
 
     /// The same for its running threads whose name begins with `prefix`, which must exist.
     pub fn read_bytes_of_threads(&self, prefix: &str) -> usize {
+        self.io_figure_of_threads(prefix, "read_bytes")
+    }
+
+    /// The system calls with which its running threads whose name begins with `prefix` have read files.
+    pub fn read_calls_of_threads(&self, prefix: &str) -> usize {
+        self.io_figure_of_threads(prefix, "syscr")
+    }
+
+    fn io_figure_of_threads(&self, prefix: &str, figure: &str) -> usize {
         let is_wanted = |thread: &PathBuf| {
             std::fs::read_to_string(thread.join("comm")).is_ok_and(|name| name.starts_with(prefix))
         };
         let threads: Vec<_> = self.threads().filter(is_wanted).collect();
         assert!(!threads.is_empty(), "no thread is called {prefix}");
-        threads.iter().map(|thread| read_bytes_of(thread)).sum()
+        threads.iter().map(|thread| io_figure_of(thread, figure)).sum()
     }
 
     /// Waits for a moment in which all threads sleep: the process has done what it can without a timer or an
@@ -311,9 +320,9 @@ fn figure_in(text: &str, name: &str) -> Option<usize> {
 }
 
 /// The bytes that the process or thread with this folder in `/proc` has read from disks.
-fn read_bytes_of(folder: &Path) -> usize {
+fn io_figure_of(folder: &Path, figure: &str) -> usize {
     let io = std::fs::read_to_string(folder.join("io")).expect("Linux reports it");
-    figure_in(&io, "read_bytes").expect("Linux reports it")
+    figure_in(&io, figure).expect("Linux reports it")
 }
 
 /// The fields of `/proc/PID/stat` from the state on. The name before them may contain spaces.

@@ -17,6 +17,7 @@ mod start;
 mod stop;
 mod syncs;
 mod transactions;
+mod year;
 
 const KIB: usize = 1 << 10;
 const MIB: usize = 1 << 20;

@@ -387,9 +387,11 @@ fn check_count(partitions: i32) -> Result<(), ApiError> {
     Ok(())
 }
 
-/// Whether the cluster stores its own state in this topic (`Topic.INTERNAL_TOPICS`).
+/// The topics in which the coordinators store their state.
+pub const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, transaction::STATE_TOPIC, share::STATE_TOPIC];
+
 pub fn is_internal(name: &str) -> bool {
-    matches!(name, OFFSETS_TOPIC | transaction::STATE_TOPIC | share::STATE_TOPIC)
+    INTERNAL_TOPICS.contains(&name)
 }
 
 fn added_replicas(

@@ -37,6 +37,27 @@ impl Reports {
         Some(warning)
     }
 
+    pub(super) fn compaction_behind(&self) -> Option<Problem> {
+        // A cleaner that is off has a report of its own.
+        if !self.cx.log_dirs.is_cleaner_running() {
+            return None;
+        }
+
+        let delayed = self.cx.log_dirs.delayed_cleanings();
+        let longest = delayed.first()?;
+        let partitions = count_with_first(delayed.len(), "partition", &longest.partition);
+        let delay = words::seconds(longest.delay.as_secs());
+        let warning = Message {
+            fact: &format!("the compaction of {partitions} has been due for up to {delay}"),
+            consequence: "replaced and deleted values stay readable for longer than the topic's settings \
+                say, and the logs grow",
+            repair: "if this broker's log has no error of the log cleaner, raise \
+                log.cleaner.dedupe.buffer.size, log.cleaner.threads or log.cleaner.io.max.bytes.per.second",
+        }
+        .of(ProblemKind::CompactionBehind, delayed.len());
+        Some(warning)
+    }
+
     pub(super) fn of_logs(&self) -> Vec<Problem> {
         let mut problems = Vec::new();
         // This reads the disks, and the report of one that hangs must not wait for it.

@@ -52,6 +52,7 @@ impl Reports {
         warnings.extend(self.leaderships_drained());
         warnings.extend(self.records_set_aside());
         warnings.extend(self.many_producers());
+        warnings.extend(self.compaction_behind());
         warnings.extend(self.cx.health.found(Severity::Warning));
         warnings
     }

@@ -6,6 +6,8 @@ mod full_disk;
 mod model;
 mod racing;
 mod rules;
+mod scheduling;
+mod tombstones;
 pub mod transactions;
 
 use std::sync::Arc;
@@ -75,6 +77,13 @@ pub fn seal(log: &Arc<Log>) {
         log.writer(state)?.roll(log, &config)
     });
     rolled.wait_blocking().unwrap();
+}
+
+/// Closes the log's files, as for an idle log.
+fn close(log: &Arc<Log>) {
+    log.close_files().wait_blocking().unwrap();
+    // The result arrives shortly before the log's writer is free again.
+    eventually_blocking("the writer is free", || log.active_base().is_some());
 }
 
 pub fn clean(fixture: &Fixture) -> Cleaned {

@@ -12,13 +12,6 @@ fn read(log: &Arc<Log>, from: i64, cursor: Option<crate::ReadCursor>) -> crate::
     log.read(at(from), options).wait_blocking().unwrap()
 }
 
-/// Closes the log's files, as for an idle log.
-fn close(log: &Arc<Log>) {
-    log.close_files().wait_blocking().unwrap();
-    // The result arrives shortly before the log's writer is free again.
-    eventually_blocking("the writer is free", || log.active_base().is_some());
-}
-
 #[test]
 fn cursor_from_before_a_cleaning_is_ignored_after_it() {
     let fixture = Fixture::new();

@@ -1,0 +1,177 @@
+//! Collects the facts about a log that [`choose`] needs, and remembers each plan, so that a log that has not
+//! changed is neither opened nor read.
+
+use std::collections::HashMap;
+use std::sync::{Arc, Weak};
+
+use ketcd_base::types::{Millis, TopicPartition};
+use ketcd_base::warn;
+use ketcd_config::TopicConfig;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use parking_lot::Mutex;
+
+use super::choose::{self, CleaningPlan, LogInfo, SegmentInfo};
+use crate::background::stop_signal::Stop;
+use crate::format::file_names::SegmentFile;
+use crate::format::offset;
+use crate::log_dir::offset_checkpoints::Checkpoint;
+use crate::partition_log::Log;
+use crate::segment::Segment;
+
+#[derive(Debug, Default)]
+pub struct Planner {
+    /// Bound: the compacted logs that exist.
+    logs: Mutex<HashMap<TopicPartition, Remembered>>,
+}
+
+#[derive(Debug, Clone)]
+struct Remembered {
+    /// Another log may get the same name later.
+    log: Weak<Log>,
+    last_plan: Option<(LogInfo, Arc<TopicConfig>, CleaningPlan)>,
+    /// When the cleaner last rolled the log. The records of the active segment have arrived since then,
+    /// whatever their timestamps say.
+    rolled_at: Millis,
+}
+
+impl Planner {
+    /// Decides whether a log needs cleaning. Opens a closed log only if its plan may have changed. Returns
+    /// `None` if the log has nothing to clean, or cannot be opened.
+    pub fn plan(&self, log: &Arc<Log>, is_disk_full: bool, stop: &Stop) -> Option<CleaningPlan> {
+        let topic = log.config();
+        let now = log.log_dir().clock.earliest_ms();
+        let info = info_of(log, is_disk_full)?;
+        if !info.may_be_due(&topic) {
+            return None;
+        }
+
+        let Remembered { last_plan, rolled_at, .. } = self.with_remembered(log, |known| known.clone());
+        if let Some((last_info, last_topic, plan)) = last_plan
+            && last_info == info
+            && Arc::ptr_eq(&last_topic, &topic)
+            && now <= plan.holds_until
+        {
+            return Some(plan);
+        }
+
+        if !log.is_open() {
+            log.open_and_wait(stop)?.ok()?;
+        }
+        let segments = log.segments()?;
+        let mut segments: Vec<_> =
+            segments.iter().map(|segment| segment_info(log, segment, info.first_dirty(), &topic)).collect();
+        // Otherwise a producer with old timestamps would have its log rolled and cleaned without a pause.
+        if let Some(active) = segments.last_mut() {
+            active.first_timestamp = active.first_timestamp.map(|first| first.max(rolled_at));
+        }
+
+        let plan = CleaningPlan::of(&info, &segments, &topic, now);
+        if info.is_checkpoint_outside() {
+            reset_checkpoint(log, &info, &topic)?;
+        }
+        self.with_remembered(log, |known| known.last_plan = Some((info, topic, plan)));
+        Some(plan)
+    }
+
+    /// Makes the next plan for the log look at its segments again.
+    pub fn forget_plan(&self, log: &Arc<Log>) {
+        self.with_remembered(log, |known| known.last_plan = None);
+    }
+
+    pub fn note_roll(&self, log: &Arc<Log>) {
+        let now = log.log_dir().clock.earliest_ms();
+        self.with_remembered(log, |known| known.rolled_at = now);
+    }
+
+    pub fn forget_deleted_logs(&self) {
+        self.logs.lock().retain(|_, known| known.log.strong_count() > 0);
+    }
+
+    fn with_remembered<T>(&self, log: &Arc<Log>, work: impl FnOnce(&mut Remembered) -> T) -> T {
+        let new = || Remembered { log: Arc::downgrade(log), last_plan: None, rolled_at: Millis::MIN };
+        let mut logs = self.logs.lock();
+        let known = logs.entry(log.partition().clone()).or_insert_with(new);
+        if !std::ptr::eq(known.log.as_ptr(), Arc::as_ptr(log)) {
+            *known = new();
+        }
+        work(known)
+    }
+}
+
+/// Whether the cleaner should look at this log before its next pause ends, because a coordinator replays the
+/// log and its active segment is to be rolled. Reads no file.
+pub fn has_outgrown_replay(log: &Log) -> bool {
+    log.config_ref().cleanup_compact
+        && is_replayed(log)
+        && log.active_bytes().is_some_and(|bytes| bytes >= choose::REPLAYED_SEGMENT_BYTES)
+}
+
+fn is_replayed(log: &Log) -> bool {
+    log.log_dir().options.replayed_topics.contains(&log.partition().topic.as_str())
+}
+
+/// Reads no file. Returns `None` if the log has no segment, or must be recovered first.
+fn info_of(log: &Log, is_disk_full: bool) -> Option<LogInfo> {
+    Some(LogInfo {
+        log_start: log.log_start_offset().get(),
+        log_end: log.log_end_offset().get(),
+        stable_end: log.last_stable_offset().get(),
+        checkpoint: log.cleaned_offset(),
+        active_base: log.active_base()?,
+        active_bytes: log.active_bytes()?,
+        is_replayed: is_replayed(log),
+        is_disk_full,
+    })
+}
+
+fn reset_checkpoint(log: &Log, info: &LogInfo, topic: &TopicConfig) -> Option<()> {
+    let first_dirty = info.first_dirty();
+    // It is normal that retention deletes beyond the checkpoint.
+    if !topic.cleanup_delete || info.checkpoint > Some(info.log_end) {
+        warn!(
+            partition = %log.partition(), checkpoint = info.checkpoint, first_dirty,
+            "cleaner checkpoint is outside the log and is reset"
+        );
+    }
+    log.store_offset(Checkpoint::Cleaner, offset(first_dirty)).ok()
+}
+
+/// Reads a file only if the topic has a compaction lag, and at most once for each segment.
+fn segment_info(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &TopicConfig) -> SegmentInfo {
+    let is_dirty = segment.end_offset() > first_dirty && segment.size_bytes() > 0;
+    let needs_largest = is_dirty && topic.min_compaction_lag_ms > 0;
+    let needs_first = is_dirty && topic.max_compaction_lag_ms < Millis::MAX;
+    SegmentInfo {
+        base_offset: segment.base_offset(),
+        size_bytes: u64::from(segment.size_bytes()),
+        largest_timestamp: if needs_largest { log.largest_timestamp_of(segment) } else { -1 },
+        // A segment that cannot be read now is looked at again after the lag.
+        first_timestamp: needs_first
+            .then(|| first_written(log, segment).unwrap_or_else(|| log.log_dir().clock.latest_ms())),
+    }
+}
+
+/// Returns the time from which `max.compaction.lag.ms` counts for a segment: the timestamp of its first
+/// batch. If that batch has no timestamp, or one in the future, the modification time of the file counts.
+fn first_written(log: &Log, segment: &Segment) -> Option<Millis> {
+    if let Some(known) = segment.first_written.get() {
+        return Some(*known);
+    }
+
+    let log_dir = log.log_dir();
+    let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
+    let read = || {
+        let mut head = [0; BATCH_HEADER_BYTES];
+        log_dir.volume.open_file(&path).and_then(|file| file.read_exact_at(&mut head, 0)).ok()?;
+        BatchHeader::parse(&head).ok().map(|header| header.max_timestamp)
+    };
+    let timestamp = segment.listed_end().and_then(|end| end.first_timestamp).or_else(read)?;
+
+    let now = log_dir.clock.latest_ms();
+    let written = if (0..=now).contains(&timestamp) {
+        timestamp
+    } else {
+        log_dir.volume.modified_ms(&path).ok()??.min(now)
+    };
+    Some(*segment.first_written.get_or_init(|| written))
+}
