@@ -48,6 +48,12 @@
 //! until the leader has loaded the manifest. Code that takes the log's start for the partition's start skips
 //! records.
 //!
+//! # Memory
+//!
+//! A broker may lead thousands of partitions with thousands of remote segments each. So the rows of a
+//! manifest are packed ([`RemoteSegments`]), a listing is compared page by page (`fence/listing.rs`), and
+//! partitions take turns for all calls that grow with their remote segments (`store/bulk.rs`).
+//!
 //! # When a role waits for the store
 //!
 //! A replica waits for the store before it begins its role in only two cases (rule R6):
@@ -81,7 +87,7 @@ mod upload;
 pub use error::{TierError, TierResult};
 pub use fence::newest_manifest;
 pub use leader::{Backlog, Leadership, Listener, Loss, Status, TierFailure, TierLeader};
-pub use manifest::{Base, Manifest, RemoteSegment, Term, Version};
+pub use manifest::{Base, Manifest, Object, RemoteSegment, RemoteSegments, Term, Version};
 pub use remote_segment::{Block, RemoteSegmentMeta};
 pub use replica::Tier;
 pub use storage::RemoteStorage;

@@ -93,7 +93,7 @@ struct Extent {
 }
 
 impl Extent {
-    const fn of_remote_segment(remote_segment: &RemoteSegment) -> Self {
+    const fn of_remote_segment(remote_segment: RemoteSegment) -> Self {
         Self {
             end: remote_segment.end,
             size_bytes: remote_segment.size_bytes,
@@ -145,13 +145,12 @@ impl Planner<'_> {
         }
 
         let remote_segments = self.manifest.remote_segments_from(self.local.start);
-        let local_bytes =
-            || remote_segments.iter().map(|it| it.size_bytes).sum::<u64>() + self.local.uncopied_bytes();
+        let local_bytes = || remote_segments.clone().size_bytes() + self.local.uncopied_bytes();
         let excess = self.config.local_retention_bytes.map_or(0, |most| local_bytes().saturating_sub(most));
         let mut copied_end = self.local.start.max(self.manifest.start);
         // This log may have records that a gap in the bucket lacks.
         let without_gap =
-            remote_segments.iter().take_while(|it| it.start <= std::mem::replace(&mut copied_end, it.end));
+            remote_segments.take_while(|it| it.start <= std::mem::replace(&mut copied_end, it.end));
         // A timestamp in the future must not keep records on the disk.
         let extents = without_gap.map(|remote_segment| {
             let extent = Extent::of_remote_segment(remote_segment);
@@ -202,13 +201,13 @@ impl Planner<'_> {
 
     /// The offsets of the next remote segment: one of the `missing` that the log still has, or the rest of a
     /// sealed segment. Its records are committed, and their transactions decided (rule R1).
-    pub fn next_remote_segment<'p>(
+    pub fn next_remote_segment(
         self,
         store: &StoreConfig,
-        missing: impl Iterator<Item = &'p RemoteSegment>,
+        missing: impl Iterator<Item = RemoteSegment>,
     ) -> Option<Range<Offset>> {
         let again = missing
-            .map(|remote_segment| self.manifest.offsets_of(remote_segment))
+            .map(|remote_segment| self.manifest.offsets_of(&remote_segment))
             .find(|offsets| offsets.start >= self.local.start);
         let next = again.or_else(|| self.rest_of_sealed_segment(store))?;
 
@@ -241,14 +240,12 @@ pub fn start(manifest: Option<&Manifest>, local_start: Offset) -> Option<Offset>
 
 /// The ranges of offsets after the manifest's start that neither it nor the log has.
 pub fn gaps(manifest: &Manifest, local_start: Offset) -> impl Iterator<Item = Range<Offset>> {
-    let ends = std::iter::once(manifest.start)
-        .chain(manifest.remote_segments.iter().map(|remote_segment| remote_segment.end));
-    let starts = manifest
-        .remote_segments
-        .iter()
-        .map(move |remote_segment| remote_segment.start.min(local_start))
-        .chain([local_start]);
-    ends.zip(starts).map(|(end, start)| end..start).filter(|gap| !gap.is_empty())
+    let covered = manifest.remote_segments.iter().covered_offsets();
+    let mut end = manifest.start;
+    covered
+        .chain(std::iter::once(local_start..local_start))
+        .map(move |next| std::mem::replace(&mut end, next.end)..next.start.min(local_start))
+        .filter(|gap| !gap.is_empty())
 }
 
 /// The offsets that neither tier has, although earlier ones are kept.

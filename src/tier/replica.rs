@@ -1,5 +1,6 @@
 //! The remote tier of one replica. Only while it leads does it know the manifest.
 
+use std::pin::pin;
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -9,7 +10,7 @@ use ketcd_base::warn;
 use parking_lot::Mutex;
 
 use super::error::{TierError, TierResult};
-use super::fence::newest_manifest;
+use super::fence::remote_segment_before;
 use super::leader::{Leadership, TierLeader};
 use super::remote_segment::RemoteSegmentMeta;
 use super::storage::RemoteStorage;
@@ -67,10 +68,7 @@ impl Tier {
             return None;
         }
         let tier = Arc::clone(self);
-        let download = async move {
-            let found = tokio::time::timeout(SNAPSHOT_WITHIN, tier.download_snapshot(at)).await;
-            found.unwrap_or_else(|_| Err(TierError::Store("the object store does not respond".to_owned())))
-        };
+        let download = async move { tier.download_snapshot_in_time(at).await };
         self.storage.run(download).await.unwrap_or_else(|cause| {
             warn!(folder = self.prefix, %at, %cause, "a log begins without the state of its producers");
             *self.snapshot_failed_at.lock() = Some(self.storage.clock.elapsed());
@@ -78,12 +76,24 @@ impl Tier {
         })
     }
 
+    /// When many replicas begin at once, they take turns to load their manifests. A replica keeps waiting
+    /// while the store serves the others.
+    async fn download_snapshot_in_time(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
+        let store = &self.storage.store;
+        let mut download = pin!(self.download_snapshot(at));
+        loop {
+            let loads_before = store.finished_loads();
+            match tokio::time::timeout(SNAPSHOT_WITHIN, &mut download).await {
+                Ok(found) => return found,
+                Err(_) if store.finished_loads() > loads_before => {}
+                Err(_) => return Err(TierError::Store("the object store does not respond".to_owned())),
+            }
+        }
+    }
+
     async fn download_snapshot(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
         let store = &self.storage.store;
-        let manifest = newest_manifest(store, &self.prefix).await?.unwrap_or_default();
-        let Some(remote_segment) =
-            manifest.remote_segments.iter().rfind(|remote_segment| remote_segment.end == at)
-        else {
+        let Some(remote_segment) = remote_segment_before(store, &self.prefix, at).await? else {
             return Ok(None);
         };
         Ok(RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix))

@@ -47,7 +47,7 @@ pub async fn give_up_missing(store: &Store, prefix: &str, who: &str, now: Millis
     unless_lost(fence.claim(store).await)?;
     fence.find_missing(store).await?;
 
-    let missing: Vec<RemoteSegment> = fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
+    let missing: Vec<RemoteSegment> = fence.missing().map(|(remote_segment, _)| remote_segment).collect();
     for remote_segment in missing {
         let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
         let permit = Permit::new(&prefix, &reason, &(remote_segment.start.get()..remote_segment.end.get()))

@@ -14,12 +14,15 @@ use tokio::sync::Semaphore;
 use super::cache::Cache;
 use super::error::TierResult;
 use super::remote_segment::RemoteSegmentMeta;
-use super::store::Store;
+use super::store::{SCANS_MAX, Store};
 
 /// The most remote segments that are uploaded at a time.
 const UPLOADS_MAX: u32 = 8;
 /// The most blocks that are downloaded at a time.
 const DOWNLOADS_MAX: u32 = 32;
+/// The most partitions that list their objects or delete a backlog at a time. One listing stays free for a
+/// leader whose role or whose operator waits for it.
+const CLEAN_UPS_MAX: usize = SCANS_MAX - 1;
 /// The part of the cache that holds the indexes of remote segments.
 const METAS_PART: usize = 8;
 
@@ -33,6 +36,7 @@ pub struct RemoteStorage {
     pub(super) metas: Arc<Cache<Arc<RemoteSegmentMeta>>>,
     pub(super) uploads: Transfers,
     pub(super) downloads: Transfers,
+    pub(super) clean_ups: Semaphore,
     leaderships: AtomicU64,
     threads: Option<Runtime>,
 }
@@ -55,6 +59,7 @@ impl RemoteStorage {
             metas: Cache::new(metas_bytes, runtime.clone()),
             uploads: Transfers::new(UPLOADS_MAX),
             downloads: Transfers::new(DOWNLOADS_MAX),
+            clean_ups: Semaphore::new(CLEAN_UPS_MAX),
             leaderships: AtomicU64::new(0),
             threads: Some(threads),
             runtime,

@@ -11,7 +11,7 @@ use tokio::sync::Notify;
 
 use super::cache::{Cache, Key, Need, Wake};
 use super::plan::{self, Local, Planner};
-use super::{Manifest, RemoteSegment, Version};
+use super::{Manifest, RemoteSegment, RemoteSegments, Version};
 
 fn at(offset: i64) -> Offset {
     Offset::new(offset).unwrap()
@@ -28,9 +28,9 @@ fn manifest(starts: &[i64]) -> Manifest {
         uploaded_ms: *start,
         ..RemoteSegment::default()
     };
-    let remote_segments: Vec<_> = starts.iter().map(remote_segment).collect();
+    let remote_segments: RemoteSegments = starts.iter().map(remote_segment).collect();
     Manifest {
-        start: remote_segments[0].start,
+        start: remote_segments.first().unwrap().start,
         end: remote_segments.last().unwrap().end,
         remote_segments,
         ..Manifest::default()

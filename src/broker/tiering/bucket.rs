@@ -1,6 +1,7 @@
 //! The bucket as a whole. Each broker checks once that it is the cluster's. The controller marks a new one,
 //! and empties the folders that topics have given up ([`tiers`]).
 
+use std::ops::ControlFlow;
 use std::time::Duration;
 
 use ketcd_base::info;
@@ -18,6 +19,8 @@ use crate::context::image_updates::ImageUpdates;
 
 /// The pause while work is left.
 const PAUSE: Duration = Duration::from_secs(1);
+/// The most objects that are listed before they are deleted. A topic can have millions.
+const DELETED_TOGETHER: usize = 2_000;
 
 /// Keeps the last `failure` for health. Makes no call while there is nothing to do.
 pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Option<TierFailure>>) {
@@ -85,18 +88,18 @@ async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_writ
 /// Deletes the objects of a topic's generations before `generation`. The work is done when a later call finds
 /// none: a leader may have been in the middle of an upload.
 async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u32) -> TierResult {
-    // A wrong bucket would look empty.
-    store.check().await?;
-    let mut names = Vec::new();
-    for earlier in 0..generation {
-        names.extend(store.list(&prefix_of_generation(topic, earlier)).await?.into_keys());
-    }
+    let mut names = some_objects(store, topic, generation).await?;
     if !names.is_empty() {
-        info!(%topic, objects = names.len(), "deleting objects that a topic has given up");
+        info!(%topic, "deleting objects that a topic has given up");
         Permit::new(&topic, &RemovalReason::TierEnded { generation }, &(0..UNKNOWN_END))
             .map_err(ReadError::from)?;
+        while names.len() == DELETED_TOGETHER && cx.is_acting_controller() {
+            store.delete(&mut names).await?;
+            names = some_objects(store, topic, generation).await?;
+        }
         return store.delete(&mut names).await;
     }
+
     let is_gone = cx.image().is_gone(topic);
     // If the write to etcd fails, the next round tries again.
     let _ = cx
@@ -105,4 +108,23 @@ async fn empty(cx: &BrokerContext, store: &Store, topic: TopicId, generation: u3
         })
         .await;
     Ok(())
+}
+
+/// Up to [`DELETED_TOGETHER`] objects of a topic's generations before `generation`.
+async fn some_objects(store: &Store, topic: TopicId, generation: u32) -> TierResult<Vec<String>> {
+    // A wrong bucket would look empty.
+    store.check().await?;
+
+    let mut names = Vec::new();
+    for earlier in 0..generation {
+        let keep = |name, _| {
+            names.push(name);
+            if names.len() < DELETED_TOGETHER { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
+        };
+        store.scan(&prefix_of_generation(topic, earlier), keep).await?;
+        if names.len() == DELETED_TOGETHER {
+            break;
+        }
+    }
+    Ok(names)
 }

@@ -280,10 +280,8 @@ impl Leader {
         let Some(end) = fence.verify(store, start..due_end).await.ok().filter(|end| *end > start) else {
             return;
         };
-        let evicted = confirmed
-            .remote_segments_from(start)
-            .iter()
-            .take_while(|remote_segment| remote_segment.end <= end);
+        let evicted =
+            confirmed.remote_segments_from(start).take_while(|remote_segment| remote_segment.end <= end);
         for (name, _) in evicted.flat_map(|remote_segment| remote_segment.objects(PREFIX)) {
             let is_lost = vanished_before.contains_key(&name) && store.vanished.borrow().contains_key(&name);
             assert!(!is_lost, "the last copy of {name} is evicted");

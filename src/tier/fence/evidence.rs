@@ -1,23 +1,25 @@
 //! Compares a leader's manifest with what the bucket has. Other programs and lifecycle rules delete objects
 //! too, so the manifest in memory proves nothing (rules R2, R7).
 
-use std::collections::BTreeSet;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 
 use ketcd_base::types::Offset;
 use ketcd_base::types::mutation::{Mutation, mutated};
 
 use super::Fence;
-use super::read::{list_remote_segments, manifest_name, read};
+use super::listing::{self, Findings};
+use super::read::{manifest_name, read, read_long, remote_segments_folder};
 use crate::error::{TierError, TierResult};
-use crate::manifest::{Manifest, RemoteSegment, Version};
+use crate::manifest::{Manifest, Object, RemoteSegment, Version};
 use crate::plan::{self, Planner};
 use crate::remote_segment::RemoteSegmentMeta;
-use crate::store::{Bucket, Sizes};
+use crate::store::Bucket;
 
 /// The most remote segments of one eviction, so that the evidence for the first one is still fresh.
 const VERIFIED_MAX: usize = 32;
+/// The most remote segments that [`Fence::has_objects`] asks for one by one, and not by a listing.
+const ASKED_MAX: usize = 200;
 
 /// What the metadata tells a leader about the manifest.
 #[derive(Debug, Clone, Copy)]
@@ -100,17 +102,23 @@ impl Fence {
         gap: Range<Offset>,
     ) -> TierResult<Option<RemoteSegment>> {
         let name_at = |offset| RemoteSegment::names_from(&self.prefix, offset);
-        let is_own_index = |name: &&String| {
+        let is_own_index = |name: &str| {
             name.ends_with(".meta")
                 && Version::of_remote_segment(name).is_some_and(|version| self.may_delete(version))
         };
 
-        let listed = list_remote_segments(bucket, &self.prefix).await?;
-        let last =
-            listed.range(name_at(gap.start)..name_at(gap.end)).map(|(name, _)| name).rfind(is_own_index);
+        let names = name_at(gap.start)..name_at(gap.end);
+        let mut last = None;
+        let keep_last = |name: String, _| {
+            if names.contains(&name) && is_own_index(&name) {
+                last = last.take().max(Some(name));
+            }
+            ControlFlow::Continue(())
+        };
+        bucket.scan(&remote_segments_folder(&self.prefix), keep_last).await?;
         let Some(name) = last else { return Ok(None) };
 
-        let meta = RemoteSegmentMeta::download(bucket, name).await?;
+        let meta = RemoteSegmentMeta::download(bucket, &name).await?;
         let largest_timestamp = meta.blocks.iter().map(|block| block.largest_timestamp).max().unwrap_or(-1);
         Ok(Some(RemoteSegment { largest_timestamp, ..RemoteSegment::unknown(gap) }))
     }
@@ -123,15 +131,11 @@ impl Fence {
         }
 
         let Some(manifest) = self.confirmed().cloned() else { return Ok(offsets.start) };
-        let is_due = |remote_segment: &&RemoteSegment| {
-            remote_segment.end <= offsets.end && !self.missing.contains_key(&remote_segment.version)
+        let is_due = |remote_segment: &RemoteSegment| {
+            remote_segment.end <= offsets.end && !self.is_missing(remote_segment)
         };
-        let due: Vec<&RemoteSegment> = manifest
-            .remote_segments_from(offsets.start)
-            .iter()
-            .take_while(is_due)
-            .take(VERIFIED_MAX)
-            .collect();
+        let due: Vec<RemoteSegment> =
+            manifest.remote_segments_from(offsets.start).take_while(is_due).take(VERIFIED_MAX).collect();
         if due.is_empty() {
             return Ok(offsets.start);
         }
@@ -141,8 +145,14 @@ impl Fence {
 
         let mut end = offsets.start;
         for remote_segment in due {
-            match self.verify_remote_segment(bucket, remote_segment).await {
-                Ok(()) => end = remote_segment.end,
+            match self.lacking_object(bucket, &remote_segment).await {
+                Ok(None) => end = remote_segment.end,
+                Ok(Some(object)) => {
+                    // The next round uploads it again, although the listing may have to wait for its turn.
+                    self.missing.extend(listing::entry(&remote_segment, object));
+                    self.request_listing();
+                    return Err(TierError::Vanished(remote_segment.name_of(object, &self.prefix)));
+                }
                 // A store that throttles would otherwise never free the disks.
                 Err(TierError::Store(_)) if end > offsets.start => break,
                 Err(error) => return Err(error),
@@ -172,100 +182,113 @@ impl Fence {
         let size = bucket.size_of(&base).await?.ok_or_else(|| TierError::Missing(base.clone()))?;
         let seen = Some((base.clone(), size));
         if self.verified_base != seen {
-            read(bucket, base).await?;
+            read_long(bucket, base).await?;
             self.verified_base = seen;
         }
         Ok(())
     }
 
-    async fn verify_remote_segment(
-        &mut self,
+    /// The first object of a remote segment that the bucket lacks, or has with another size.
+    async fn lacking_object(
+        &self,
         bucket: &impl Bucket,
         remote_segment: &RemoteSegment,
-    ) -> TierResult {
-        for (name, size) in remote_segment.objects(&self.prefix) {
-            if bucket.size_of(&name).await? != Some(size) {
-                self.request_listing();
-                return Err(TierError::Vanished(name));
+    ) -> TierResult<Option<Object>> {
+        for object in [Object::Log, Object::Meta] {
+            let size = bucket.size_of(&remote_segment.name_of(object, &self.prefix)).await?;
+            if size != Some(remote_segment.size_of(object)) {
+                return Ok(Some(object));
             }
         }
-        Ok(())
+        Ok(None)
     }
 
     fn base_of(&self, manifest: &Manifest) -> Option<String> {
         manifest.base.as_ref().map(|base| format!("{}/{}", self.prefix, base.name))
     }
 
-    /// The remote segments that the last listing has not shown whole, each with the object that it lacked.
-    pub fn missing(&self) -> impl Iterator<Item = (&RemoteSegment, &String)> {
-        self.wanted
-            .remote_segments
-            .iter()
-            .filter_map(|remote_segment| {
-                let name = self.missing.get(&remote_segment.version)?;
-                Some((remote_segment, name))
-            })
-            // This ends the search after the last one, and immediately if none is missing.
-            .take(self.missing.len())
+    fn is_missing(&self, remote_segment: &RemoteSegment) -> bool {
+        Offset::new(remote_segment.end.get() - 1).is_some_and(|last| self.missing.contains_key(&last))
     }
 
-    /// Updates [`Fence::missing`], and returns the listing.
-    pub async fn find_missing(&mut self, bucket: &impl Bucket) -> TierResult<Sizes> {
-        let listed = list_remote_segments(bucket, &self.prefix).await?;
+    /// The remote segments that the last listing has not shown whole, each with the object that it lacked.
+    pub fn missing(&self) -> impl Iterator<Item = (RemoteSegment, Object)> {
+        self.missing.iter().flat_map(|(offsets, &object)| {
+            let end = offsets.end;
+            let within = self.wanted.remote_segments_from(offsets.start).take_while(move |it| it.end <= end);
+            within.map(move |remote_segment| (remote_segment, object))
+        })
+    }
+
+    /// Whether the bucket has both objects of each remote segment with some of these `offsets`. A role waits
+    /// for the answer, so it avoids the wait for a listing if it can.
+    pub async fn has_objects(&mut self, bucket: &impl Bucket, offsets: Range<Offset>) -> TierResult<bool> {
+        let Range { start, end } = offsets;
+        let overlapping = self.wanted.remote_segments_from(start).take_while(|it| it.start < end);
+        let asked: Vec<RemoteSegment> = overlapping.take(ASKED_MAX + 1).collect();
+        if asked.len() > ASKED_MAX {
+            self.find_missing(bucket).await?;
+            return Ok(self.missing().all(|(missing, _)| missing.end <= start || end <= missing.start));
+        }
+
+        let mut has_all = true;
+        for remote_segment in asked {
+            has_all = has_all && self.lacking_object(bucket, &remote_segment).await?.is_none();
+        }
         // A wrong bucket would lack everything.
         bucket.check().await?;
-
-        let missing = |remote_segment: &RemoteSegment| {
-            let name = remote_segment.missing_object(&self.prefix, &listed)?;
-            Some((remote_segment.version, name))
-        };
-        self.missing = self.wanted.remote_segments.iter().filter_map(missing).collect();
-        Ok(listed)
+        Ok(has_all)
     }
 
-    /// Looks for missing objects and for orphans, if there is a reason to. Missing objects are one, because
-    /// they may come back.
+    /// Updates [`Fence::missing`].
+    pub async fn find_missing(&mut self, bucket: &impl Bucket) -> TierResult {
+        self.missing = self.list(bucket).await?.missing;
+        Ok(())
+    }
+
+    /// Whether there is a reason to look for missing objects and for orphans. Missing objects are one,
+    /// because they may come back.
+    pub fn is_listing_due(&self) -> bool {
+        self.is_committed() && (self.needs_listing || !self.missing.is_empty())
+    }
+
+    /// Looks for missing objects and for orphans, if that [is due](Fence::is_listing_due).
     pub async fn compare_with_listing(&mut self, bucket: &impl Bucket, local_start: Offset) -> TierResult {
-        if !self.is_committed() || (!self.needs_listing && self.missing.is_empty()) {
+        if !self.is_listing_due() {
             return Ok(());
         }
 
-        let listed = self.find_missing(bucket).await?;
+        let Findings { missing, has_base, orphans, has_more_orphans } = self.list(bucket).await?;
+        self.missing = missing;
         self.needs_listing = false;
-        if self.base_of(&self.wanted).is_some_and(|base| !listed.contains_key(&base)) {
+        if self.wanted.base.is_some() && !has_base {
             self.retire_base();
         }
 
         // Otherwise unlisted objects may have the missing records.
         if self.missing.is_empty() && plan::first_gap(&self.wanted, local_start).is_none() {
-            self.discard_orphans(listed);
+            self.garbage.names.extend(orphans);
+            self.garbage.names.sort_unstable();
+            self.garbage.names.dedup();
+            self.has_more_orphans = has_more_orphans;
         }
         Ok(())
     }
 
-    /// The versions of the bases and remote segments that a manifest or an upload needs.
-    fn needed_versions(&self) -> BTreeSet<Version> {
-        let bases = self.base_of(&self.wanted).into_iter().chain(self.earlier_base.clone());
-        let mut needed: BTreeSet<Version> =
-            bases.filter_map(|name| Version::of_remote_segment(&name)).collect();
-        needed.extend(self.wanted.remote_segments.iter().map(|remote_segment| remote_segment.version));
-        needed.extend(self.uploading);
-        needed
-    }
-
-    fn discard_orphans(&mut self, listed: Sizes) {
-        let needed = self.needed_versions();
-        for name in listed.into_keys() {
-            if let Some(version) = Version::of_remote_segment(&name)
-                && !needed.contains(&version)
+    async fn list(&self, bucket: &impl Bucket) -> TierResult<Findings> {
+        let base = self.base_of(&self.wanted);
+        let bases = base.iter().chain(&self.earlier_base).filter_map(|name| Version::of_remote_segment(name));
+        let needed: Vec<Version> = bases.chain(self.uploading).collect();
+        let may_discard = |version| {
+            !needed.contains(&version)
                 && self.wanted.keeps_unlisted_before.is_none_or(|kept| version > kept)
                 && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
-            {
-                self.garbage.push(name);
-            }
-        }
+        };
 
-        self.garbage.sort_unstable();
-        self.garbage.dedup();
+        let remote_segments = &self.wanted.remote_segments;
+        let findings = listing::compare(bucket, &self.prefix, remote_segments, base, may_discard).await?;
+        // A wrong bucket would lack everything.
+        bucket.check().await?;
+        Ok(findings)
     }
 }

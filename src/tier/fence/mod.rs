@@ -13,9 +13,13 @@
 //! So either the old leader sees the claim, or the new one sees the old one's manifest.
 
 mod evidence;
+mod garbage;
+mod listing;
 mod read;
+#[cfg(test)]
+mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use bytes::Bytes;
@@ -23,12 +27,15 @@ use ketcd_base::types::Offset;
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_log::Permit;
 use ketcd_log::format::leader_epochs::Epochs;
+use rangemap::RangeMap;
 
 pub use self::evidence::Expected;
+use self::garbage::Garbage;
+pub(super) use self::read::remote_segment_before;
 use self::read::{CLAIM, manifest_name, manifests};
 pub use self::read::{list_remote_segments, manifest_without_base, newest_manifest};
 use super::error::{TierError, TierResult};
-use super::manifest::{Base, Manifest, RemoteSegment, Term, Version};
+use super::manifest::{Base, Manifest, Object, RemoteSegment, Term, Version};
 use super::store::Bucket;
 
 /// The last claims stay. The listing of a folder is not atomic: it can miss both an object that is deleted
@@ -70,11 +77,14 @@ pub struct Fence {
     /// The remote segment whose upload has not ended.
     uploading: Option<Version>,
     /// Objects to delete when `wanted` is confirmed.
-    garbage: Vec<String>,
+    garbage: Garbage,
+    /// The last listing has shown more orphans than `garbage` takes at a time.
+    has_more_orphans: bool,
     /// Objects may be missing, or left over from earlier leaders and failed uploads.
     needs_listing: bool,
-    /// For each remote segment that the last listing has not shown whole, the object that it lacked.
-    missing: BTreeMap<Version, String>,
+    /// The offsets of the remote segments that the last listing or a later eviction has not found whole, with
+    /// the object that they lacked. A remote segment is missing if this has its last offset.
+    missing: RangeMap<Offset, Object>,
     /// What a later leader has written.
     later: Option<Version>,
 }
@@ -139,7 +149,8 @@ impl Fence {
         // What a failed attempt has given up may be listed again.
         self.wanted = Arc::default();
         self.earlier_base = None;
-        self.garbage.clear();
+        self.garbage = Garbage::default();
+        self.missing.clear();
 
         self.check_not_replaced()?;
         bucket.check().await?;
@@ -201,15 +212,17 @@ impl Fence {
     /// that one is longer, its rest is missing.
     pub(super) fn replace(&mut self, remote_segment: RemoteSegment) {
         let manifest = Arc::make_mut(&mut self.wanted);
-        manifest
-            .remote_segments
-            .retain(|old| old.end <= remote_segment.start || remote_segment.end < old.end);
-        let index = manifest.remote_segments.partition_point(|old| old.end <= remote_segment.start);
-        if let Some(next) = manifest.remote_segments.get_mut(index) {
-            next.start = next.start.max(remote_segment.end);
-        }
-        manifest.remote_segments.insert(index, remote_segment);
+        let before = manifest.remote_segments.partition_point(|old| old.end <= remote_segment.start);
+        let mut replaced = manifest.remote_segments.range(0..before).to_list();
+        let mut later = manifest.remote_segments_from(remote_segment.end);
+        let next =
+            later.next().map(|next| RemoteSegment { start: next.start.max(remote_segment.end), ..next });
+        replaced.extend(std::iter::once(remote_segment).chain(next).chain(later));
+        manifest.remote_segments = replaced;
 
+        if remote_segment.start < remote_segment.end {
+            self.missing.remove(remote_segment.start..remote_segment.end);
+        }
         if manifest.end < remote_segment.end {
             manifest.end = remote_segment.end;
             manifest.last_crc = None;
@@ -232,14 +245,11 @@ impl Fence {
         manifest.epochs.truncate_from_start(start.get());
 
         if let Some(Base { name: expired, .. }) = manifest.base.take_if(|base| base.end <= start) {
-            self.garbage.push(format!("{}/{expired}", self.prefix));
-            self.garbage.extend(self.earlier_base.take());
+            self.garbage.names.push(format!("{}/{expired}", self.prefix));
+            self.garbage.names.extend(self.earlier_base.take());
         }
-        let deleted = manifest.remote_segments.extract_if(.., |remote_segment| remote_segment.end <= start);
-        for remote_segment in deleted {
-            self.garbage
-                .extend([remote_segment.log_name(&self.prefix), remote_segment.meta_name(&self.prefix)]);
-        }
+        let deleted = manifest.remote_segments.partition_point(|remote_segment| remote_segment.end <= start);
+        self.garbage.add(&self.prefix, manifest.remote_segments.take_first(deleted));
     }
 
     /// To be called when the partition goes on without a lost manifest.
@@ -261,7 +271,7 @@ impl Fence {
         self.check_not_replaced()?;
         // Nothing is written into a wrong bucket.
         bucket.check().await?;
-        if self.wanted.recent_remote_segments().len() > self.limits.recent_remote_segments {
+        if self.is_base_due(bucket) {
             self.write_base(bucket).await?;
         }
 
@@ -291,15 +301,23 @@ impl Fence {
         Ok(())
     }
 
+    /// Partitions that were created together need their bases at the same time. A later commit can write the
+    /// base as well, so a commit waits for other partitions only if its manifest would be far too long.
+    fn is_base_due(&self, bucket: &impl Bucket) -> bool {
+        let recent = self.wanted.recent_remote_segments().len();
+        let limit = self.limits.recent_remote_segments;
+        recent > 2 * limit || (recent > limit && bucket.can_save_at_once())
+    }
+
     fn discard_old_manifests(&mut self, versions: &BTreeSet<Version>) {
         let newest_first = versions.iter().rev().copied();
         let claims = newest_first.clone().filter(|version| version.number == CLAIM).skip(CLAIMS_KEPT);
         let manifests = newest_first.filter(|version| version.number != CLAIM).skip(self.limits.manifests);
 
-        self.garbage.retain(|name| Version::of_manifest(name).is_none());
+        self.garbage.names.retain(|name| Version::of_manifest(name).is_none());
         for old in claims.chain(manifests) {
             if self.may_delete(old) {
-                self.garbage.push(manifest_name(&self.prefix, old));
+                self.garbage.names.push(manifest_name(&self.prefix, old));
             }
         }
     }
@@ -309,7 +327,7 @@ impl Fence {
     async fn write_base(&mut self, bucket: &impl Bucket) -> TierResult {
         let whole = Manifest { base: None, ..Manifest::clone(&self.wanted) };
         let name = format!("pieces/{:020}-{}.base", whole.end.get(), self.next_version());
-        let written = bucket.put(&format!("{}/{name}", self.prefix), whole.encode().into()).await;
+        let written = bucket.save(&format!("{}/{name}", self.prefix), || whole.encode()).await;
         if let Err(error) = written {
             // The store may have the object although the call has failed.
             self.request_listing();
@@ -325,7 +343,7 @@ impl Fence {
     /// earlier manifests.
     fn retire_base(&mut self) {
         if let Some(Base { name, .. }) = Arc::make_mut(&mut self.wanted).base.take() {
-            self.garbage.extend(self.earlier_base.replace(format!("{}/{name}", self.prefix)));
+            self.garbage.names.extend(self.earlier_base.replace(format!("{}/{name}", self.prefix)));
         }
     }
 
@@ -335,7 +353,12 @@ impl Fence {
         version <= self.version && version.term.restore_generation == self.version.term.restore_generation
     }
 
-    /// Deletes the objects that no leader needs any more (rule R3).
+    /// Whether [`Fence::delete_garbage`] has more than a few objects to delete.
+    pub fn has_deletion_backlog(&self) -> bool {
+        self.is_committed() && self.garbage.has_backlog()
+    }
+
+    /// Deletes some hundred of the objects that no leader needs any more (rule R3).
     pub async fn delete_garbage(&mut self, bucket: &impl Bucket) -> TierResult {
         if self.garbage.is_empty() {
             return Ok(());
@@ -346,8 +369,10 @@ impl Fence {
 
         // A repetition may come after another cluster has taken the bucket over.
         bucket.check().await?;
-        bucket.delete(&mut self.garbage).await?;
-        self.garbage.shrink_to_fit();
+        self.garbage.delete_next(bucket, &self.prefix).await?;
+        if self.garbage.is_empty() && std::mem::take(&mut self.has_more_orphans) {
+            self.request_listing();
+        }
         Ok(())
     }
 }

@@ -1,7 +1,6 @@
 //! Finds offsets by timestamp in the bucket. The manifest and the index of a remote segment lead to one
 //! block.
 
-use std::ops::Range;
 use std::sync::Arc;
 
 use ketcd_base::types::{Millis, Offset, task};
@@ -12,7 +11,7 @@ use super::TierLeader;
 use super::read::Loaded;
 use crate::cache::Need;
 use crate::error::{TierError, TierResult};
-use crate::manifest::{Manifest, RemoteSegment};
+use crate::manifest::{Iter, Manifest, RemoteSegment};
 use crate::remote_segment::RemoteSegmentMeta;
 
 impl TierLeader {
@@ -55,12 +54,10 @@ impl TierLeader {
         timestamp: Millis,
         local_start: Offset,
     ) -> TierResult<Option<FoundOffset>> {
-        for remote_segment in evicted(&manifest.remote_segments, manifest.start..local_start) {
-            if remote_segment.largest_timestamp < timestamp {
-                continue;
-            }
+        let mut candidates = evicted(&manifest, local_start);
+        while let Some(remote_segment) = candidates.next_reaching(timestamp) {
             let mut from = remote_segment.start.max(manifest.start);
-            let meta = self.index_of(remote_segment, from).await?;
+            let meta = self.index_of(&remote_segment, from).await?;
             for block in meta.blocks_from(from) {
                 if block.largest_timestamp >= timestamp
                     && let Some(found) = self.find_in_block(from, timestamp).await?
@@ -80,13 +77,15 @@ impl TierLeader {
         at_least: Millis,
         local_start: Offset,
     ) -> TierResult<Option<FoundOffset>> {
-        let mut largest = at_least;
-        for remote_segment in evicted(&manifest.remote_segments, manifest.start..local_start).iter().rev() {
-            if remote_segment.start >= manifest.start {
-                largest = largest.max(remote_segment.largest_timestamp);
-            } else if remote_segment.largest_timestamp > largest {
-                largest = largest.max(self.largest_from(remote_segment, manifest.start).await?);
-            }
+        let mut whole = evicted(&manifest, local_start);
+        let partly_deleted = whole.clone().next().filter(|first| first.start < manifest.start);
+        if partly_deleted.is_some() {
+            whole.next();
+        }
+
+        let mut largest = whole.largest_timestamp().map_or(at_least, |largest| largest.max(at_least));
+        if let Some(first) = partly_deleted.filter(|first| first.largest_timestamp > largest) {
+            largest = largest.max(self.largest_from(&first, manifest.start).await?);
         }
         self.first_at(manifest, largest, local_start).await
     }
@@ -136,12 +135,10 @@ impl TierLeader {
     }
 }
 
-/// The remote segments with some of `offsets`, which only the bucket has.
-fn evicted(remote_segments: &[RemoteSegment], offsets: Range<Offset>) -> &[RemoteSegment] {
-    remote_segments
-        .split_at(
-            remote_segments
-                .partition_point(|remote_segment| remote_segment.start.max(offsets.start) < offsets.end),
-        )
-        .0
+/// The remote segments with records that only the bucket has.
+fn evicted(manifest: &Manifest, local_start: Offset) -> Iter<'_> {
+    let all = &manifest.remote_segments;
+    all.range(
+        0..all.partition_point(|remote_segment| manifest.offsets_of(&remote_segment).start < local_start),
+    )
 }

@@ -75,9 +75,7 @@ impl TierLeader {
 
     async fn has_objects(self: &Arc<Self>, Range { start, end }: Range<Offset>) -> bool {
         let ask = move |leader: Arc<Self>| async move {
-            let mut fence = leader.fence.lock().await;
-            fence.find_missing(&leader.storage.store).await?;
-            Ok(fence.missing().all(|(missing, _)| missing.end <= start || end <= missing.start))
+            leader.fence.lock().await.has_objects(&leader.storage.store, start..end).await
         };
         self.until_store_responds(ask).await.unwrap_or(false)
     }
@@ -92,7 +90,7 @@ impl TierLeader {
     async fn download_batch(&self, offset: Offset) -> TierResult<Option<BatchHeader>> {
         let store = &self.storage.store;
         let manifest = self.manifest().unwrap_or_default();
-        let Some(remote_segment) = manifest.remote_segments_from(offset).first() else { return Ok(None) };
+        let Some(remote_segment) = manifest.remote_segments_from(offset).next() else { return Ok(None) };
 
         let download = async {
             let meta = RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix)).await?;

@@ -33,7 +33,7 @@ impl TierLeader {
     pub(super) fn damaged_remote_segment(&self) -> Option<(RemoteSegment, Loss)> {
         let read = self.status.lock().failed_read.clone().filter(|read| read.failure.error.is_loss())?;
         let manifest = self.manifest().filter(|manifest| {
-            manifest.remote_segments_from(read.offset).first() == Some(&read.remote_segment)
+            manifest.remote_segments_from(read.offset).next() == Some(read.remote_segment)
         })?;
         Some((
             read.remote_segment,
@@ -45,11 +45,14 @@ impl TierLeader {
     pub(super) fn note_loss(&self, fence: &Fence) {
         let local_start = self.log.log_start_offset();
         let mut first: Option<Loss> = None;
-        for (remote_segment, name) in fence.missing() {
-            let offsets = fence.wanted().offsets_of(&evicted_part(remote_segment, local_start));
+        for (remote_segment, object) in fence.missing() {
+            let offsets = fence.wanted().offsets_of(&evicted_part(&remote_segment, local_start));
             match &mut first {
                 _ if offsets.is_empty() => break,
-                None => first = Some(Loss { offsets, error: TierError::Missing(name.clone()) }),
+                None => {
+                    let error = TierError::Missing(remote_segment.name_of(object, &self.prefix));
+                    first = Some(Loss { offsets, error });
+                }
                 Some(loss) if loss.offsets.end == offsets.start => loss.offsets.end = offsets.end,
                 Some(_) => break,
             }
@@ -126,10 +129,10 @@ impl TierLeader {
     fn lost_remote_segments(&self, fence: &Fence, local_start: Offset) -> Vec<RemoteSegment> {
         let manifest = fence.wanted();
         let mut lost: Vec<RemoteSegment> =
-            fence.missing().map(|(remote_segment, _)| *remote_segment).collect();
+            fence.missing().map(|(remote_segment, _)| remote_segment).collect();
         let damaged = self.damaged_remote_segment().map(|(remote_segment, _)| remote_segment);
         lost.extend(damaged.filter(|remote_segment| {
-            !lost.contains(remote_segment) && manifest.remote_segments.contains(remote_segment)
+            !lost.contains(remote_segment) && manifest.remote_segments.iter().any(|it| it == *remote_segment)
         }));
 
         // Without remote segments, the partition begins with its log.

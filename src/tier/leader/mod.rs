@@ -2,6 +2,7 @@
 //! [`read`] by the manifest that it publishes.
 
 mod by_timestamp;
+mod clean_up;
 mod compare;
 mod loss;
 mod read;

@@ -94,8 +94,8 @@ impl TierLeader {
             let end = self.log.log_end_offset();
             return Err(ReadError::OffsetOutOfRange { offset: offset.get(), start, end }.into());
         }
-        match manifest.remote_segments_from(offset).first() {
-            Some(remote_segment) if remote_segment.start <= offset => Ok(*remote_segment),
+        match manifest.remote_segments_from(offset).next() {
+            Some(remote_segment) if remote_segment.start <= offset => Ok(remote_segment),
             next => Err(TierError::Gap(next.map_or(local_start, |next| next.start))),
         }
     }
@@ -107,10 +107,9 @@ impl TierLeader {
         let local_start = self.log.log_start_offset();
         for remote_segment in manifest
             .remote_segments_from(from)
-            .iter()
             .take_while(|remote_segment| remote_segment.start < local_start)
         {
-            if let Poll::Ready(Ok(meta)) = self.meta(remote_segment, Need::Ahead) {
+            if let Poll::Ready(Ok(meta)) = self.meta(&remote_segment, Need::Ahead) {
                 for block in meta.blocks_from(from).iter().take(left) {
                     let key = Key { name: remote_segment.log_name(&self.prefix), position: block.position };
                     let _ = self.block(key, *block, Need::Ahead);

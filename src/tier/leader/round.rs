@@ -5,11 +5,12 @@ use std::ops::Range;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ketcd_base::debug;
 use ketcd_base::types::Offset;
-use ketcd_base::{debug, warn};
 use ketcd_config::TopicConfig;
 use ketcd_log::{ReadError, RemovalReason};
 
+use super::clean_up::CleanUp;
 use super::{TierFailure, TierLeader};
 use crate::error::{TierError, TierResult};
 use crate::fence::{Fence, newest_manifest};
@@ -34,6 +35,7 @@ pub(super) async fn run(leader: Arc<TierLeader>) {
         summarized: None,
         compared: None,
         interrupted: None,
+        clean_up: CleanUp::new(&leader),
     };
     tokio::join!(rounds.run(), leader.resigned.run_until_cancelled(leader.retry_failed_read()));
 }
@@ -56,6 +58,7 @@ struct Rounds<'a> {
     compared: Option<Comparison>,
     /// An upload that the next round continues.
     interrupted: Option<Box<RemoteSegmentWriter>>,
+    clean_up: CleanUp<'a>,
 }
 
 impl Rounds<'_> {
@@ -66,7 +69,7 @@ impl Rounds<'_> {
             // On the heap, because an idle partition should not hold the memory of an upload.
             let outcome = Box::pin(self.next()).await;
             let pause = leader.note_outcome(outcome, began);
-            leader.resigned.run_until_cancelled(tokio::time::sleep(pause)).await;
+            leader.resigned.run_until_cancelled(self.clean_up.during(pause)).await;
         }
 
         if let Some(writer) = self.interrupted {
@@ -98,7 +101,7 @@ impl Rounds<'_> {
         let committed = leader.commit(&mut *leader.fence.lock().await).await;
         leader.remove_expired().await;
         let evicted = self.evict().await;
-        let cleaned = leader.clean_up().await;
+        let cleaned = self.clean_up.in_round().await;
 
         let after_copy = copied?;
         committed?;
@@ -358,30 +361,6 @@ impl TierLeader {
             self.log.raise_log_start(to, reason).await;
             self.listener.upgrade().inspect(|listener| listener.evicted());
         }
-    }
-
-    /// Looks for missing objects, and deletes those that are not needed.
-    async fn clean_up(&self) -> TierResult {
-        let store = &self.storage.store;
-        let mut fence = self.fence.lock().await;
-        if self.damaged_remote_segment().is_some_and(|(_, loss)| matches!(loss.error, TierError::Missing(_)))
-        {
-            fence.request_listing();
-        }
-
-        let known = fence.missing().count();
-        let listed = fence.compare_with_listing(store, self.log.log_start_offset()).await;
-        let remote_segments = fence.missing().count();
-        if remote_segments > known {
-            warn!(
-                partition = %self.log.partition(), remote_segments,
-                "remote segments are missing in the bucket: those that the log has are uploaded again"
-            );
-        }
-        self.note_loss(&fence);
-
-        listed?;
-        fence.delete_garbage(store).await
     }
 
     /// Keeps the outcome of a round for health. Returns the pause before the next one.

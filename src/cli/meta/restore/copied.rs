@@ -85,11 +85,11 @@ impl CopiedRecords {
 }
 
 fn missing(manifest: &Manifest, folder: &str, listed: &Sizes) -> Vec<Loss> {
-    let loss = |remote_segment| {
+    let loss = |remote_segment: RemoteSegment| {
         Some(Loss {
-            offsets: manifest.offsets_of(remote_segment),
+            offsets: manifest.offsets_of(&remote_segment),
             error: TierError::Missing(remote_segment.missing_object(folder, listed)?),
         })
     };
-    manifest.remote_segments_from(manifest.start).iter().filter_map(loss).collect()
+    manifest.remote_segments_from(manifest.start).filter_map(loss).collect()
 }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use harness::bucket::{Action, Kind};
+use harness::bucket::{Action, Call, Kind};
 use harness::client::{self, fetch_partition, now_ms, values_of};
 use harness::{Weight, eventually, pause};
 use ketcd::protocol::error::ErrorCode;
 
-use crate::tiered::fixture::{pause_for_rounds, reads_records, run, topic_settings};
+use crate::tiered::fixture::{KEEP_LOCAL, Tiered, pause_for_rounds, reads_records, run, topic_settings};
 use crate::tiered::partition::{END, LOCAL_START, bytes_of, value};
 
 /// The wait of a fetch that only records can end.
@@ -200,5 +200,51 @@ fn keys_are_read_again_after_a_failed_call() {
 
         std::fs::copy(tiered.bucket.credentials_file(), keys).unwrap();
         partition.assert_has(0..7).await;
+    });
+}
+
+fn lists_remote_segments(call: &Call) -> bool {
+    call.kind == Kind::List && call.name.contains("/pieces")
+}
+
+/// Waits until so many calls hang, and lets all later calls pass.
+async fn until_hanging(tiered: &Tiered, calls: usize) {
+    eventually("the calls hang", async || tiered.bucket.held().len() == calls).await;
+    tiered.bucket.set_rule(|_| Action::Pass);
+}
+
+#[test]
+fn partition_is_copied_repaired_and_trimmed_while_the_listings_of_others_hang() {
+    run(1, &[], async |tiered| {
+        client::create_topic(&tiered.cluster.answering()[0], "others", 5, &topic_settings(&[])).await;
+        eventually("the others have manifests", async || tiered.manifests().len() == 5).await;
+        assert!(tiered.cluster.stop(1).success());
+        tiered.bucket.treat(Action::Hang, lists_remote_segments);
+        tiered.cluster.restart(1).await;
+        until_hanging(tiered, 2).await;
+
+        let partition = tiered.create(&[1], &[KEEP_LOCAL]).await;
+        partition.write(0..7).await;
+        tiered.until_only(&[0, 2, 4]);
+        tiered.bucket.delete(&tiered.remote_segment(2, ".log"));
+        partition.configure(&[("local.retention.bytes", "1")]).await;
+        partition.until_local_start(6).await;
+        partition.assert_has(0..7).await;
+        partition.trim(4).await.unwrap();
+
+        // Only a listing finds the index of the remote segment that was uploaded again.
+        tiered.bucket.heal();
+        tiered.until_only(&[4]);
+    });
+}
+
+#[test]
+fn claims_that_hang_pass_their_turns_on() {
+    run(1, &[], async |tiered| {
+        tiered.bucket.treat(Action::Hang, lists_remote_segments);
+        client::create_topic(&tiered.cluster.answering()[0], "others", 10, &topic_settings(&[])).await;
+        until_hanging(tiered, 10).await;
+
+        tiered.create_evicted(&[1]).await.assert_has(0..7).await;
     });
 }

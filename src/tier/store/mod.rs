@@ -1,7 +1,9 @@
 //! The calls to the store. Each has a deadline.
 
+mod bulk;
+
 use std::collections::BTreeMap;
-use std::ops::Range;
+use std::ops::{ControlFlow, Range};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
@@ -18,6 +20,8 @@ use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio::time::{Instant, timeout};
 
+pub(super) use self::bulk::SCANS_MAX;
+use self::bulk::Turns;
 use super::backup::{self, Version};
 use super::connect::lifecycle::Lifecycle;
 use super::connect::{Checksums, Connection, SetupWarning, connect, refuses_checksums};
@@ -95,13 +99,42 @@ pub trait Bucket {
     /// Fails unless this is the cluster's bucket, and the cluster's metadata is not older than its backup
     /// there.
     async fn check(&self) -> TierResult;
+
+    /// [`Bucket::list`] for a folder of any size. It shows `visit` the name and the size of each object, in
+    /// no particular order, until `visit` breaks. After a failure, `visit` has seen only some objects.
+    async fn scan(&self, prefix: &str, mut visit: impl FnMut(String, u64) -> ControlFlow<()>) -> TierResult {
+        let _ = self.list(prefix).await?.into_iter().try_for_each(|(name, size)| visit(name, size));
+        Ok(())
+    }
+
+    /// Whether a folder of any size has no objects.
+    async fn is_empty(&self, prefix: &str) -> TierResult<bool> {
+        Ok(self.list(prefix).await?.is_empty())
+    }
+
+    /// [`Bucket::get`] for a long manifest, which is in memory only while `parse` runs.
+    async fn load<T>(&self, name: &str, parse: impl FnOnce(&[u8]) -> T) -> TierResult<T> {
+        Ok(parse(&self.get(name).await?))
+    }
+
+    /// [`Bucket::put`] for a long manifest. It calls `encode` only when there is memory for the result.
+    async fn save(&self, name: &str, encode: impl FnOnce() -> Vec<u8>) -> TierResult {
+        self.put(name, encode().into()).await
+    }
+
+    /// Whether [`Bucket::save`] would begin without waiting for other partitions.
+    fn can_save_at_once(&self) -> bool {
+        true
+    }
 }
 
 /// The configured store. It connects at its first call, so a broker starts without it.
 pub struct Store {
     config: StoreConfig,
     connection: tokio::sync::Mutex<Option<Connected>>,
+    bulk_connection: tokio::sync::Mutex<Option<Connected>>,
     calls: Semaphore,
+    turns: Turns,
     owner: Mutex<Owner>,
     checksums: Mutex<Checksums>,
     /// The warnings from the last connection to the store.
@@ -111,6 +144,14 @@ pub struct Store {
     /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is
     /// cleared.
     is_current: AtomicBool,
+}
+
+/// Which sockets a call uses. A socket keeps the buffer of its largest response, so the calls of [`bulk`]
+/// have their own few sockets. Otherwise they would enlarge the buffers of all [`CALLS_MAX`] sockets in turn.
+#[derive(Clone, Copy)]
+enum Pool {
+    Common,
+    Bulk,
 }
 
 struct Connected {
@@ -133,7 +174,9 @@ impl Store {
         Self {
             config,
             connection: None.into(),
+            bulk_connection: None.into(),
             calls: Semaphore::new(CALLS_MAX),
+            turns: Turns::default(),
             owner: Mutex::default(),
             checksums: Mutex::default(),
             warnings: Mutex::default(),
@@ -259,14 +302,24 @@ impl Store {
         name: &str,
         call: impl FnOnce(Arc<Connection>, Path) -> F,
     ) -> TierResult<T> {
+        self.call_on(Pool::Common, limit, name, call).await
+    }
+
+    async fn call_on<T, F: Future<Output = object_store::Result<T>>>(
+        &self,
+        pool: Pool,
+        limit: Duration,
+        name: &str,
+        call: impl FnOnce(Arc<Connection>, Path) -> F,
+    ) -> TierResult<T> {
         let called = timeout(limit, async {
             let _permit = self.calls.acquire().await;
-            let connection = self.connection().await?;
+            let connection = self.connection(pool).await?;
             match call(Arc::clone(&connection), path_of(name)).await {
                 Ok(value) => Ok(value),
                 Err(object_store::Error::NotFound { .. }) => Err(TierError::Missing(name.to_owned())),
                 Err(error) => {
-                    self.connection
+                    self.connected(pool)
                         .lock()
                         .await
                         .take_if(|connected| connected.since.elapsed() > CONNECT_AGAIN);
@@ -286,8 +339,43 @@ impl Store {
         outcome
     }
 
-    async fn connection(&self) -> TierResult<Arc<Connection>> {
-        let mut known = self.connection.lock().await;
+    async fn visit_objects(
+        &self,
+        pool: Pool,
+        prefix: &str,
+        mut visit: impl FnMut(String, u64) -> ControlFlow<()>,
+    ) -> TierResult {
+        let mut listing = None;
+        loop {
+            // Each page has its own deadline.
+            let (listing, visit) = (&mut listing, &mut visit);
+            let page = self.call_on(pool, self.config.request_timeout, prefix, |store, path| async move {
+                let objects = listing.get_or_insert_with(|| store.objects.list(Some(&path)));
+                for _ in 0..OBJECTS_MAX {
+                    let Some(object) = objects.next().await.transpose()? else { return Ok(true) };
+                    if visit(object.location.into(), object.size).is_break() {
+                        return Ok(true);
+                    }
+                }
+                Ok(false)
+            });
+
+            let is_last = page.await.map_err(no_bucket)?;
+            if is_last {
+                return Ok(());
+            }
+        }
+    }
+
+    const fn connected(&self, pool: Pool) -> &tokio::sync::Mutex<Option<Connected>> {
+        match pool {
+            Pool::Common => &self.connection,
+            Pool::Bulk => &self.bulk_connection,
+        }
+    }
+
+    async fn connection(&self, pool: Pool) -> TierResult<Arc<Connection>> {
+        let mut known = self.connected(pool).lock().await;
         if let Some(connected) = &*known {
             return Ok(Arc::clone(&connected.connection));
         }
@@ -298,7 +386,10 @@ impl Store {
         let connected = connected.map_err(|panic| TierError::Store(panic.to_string()))?;
         let connection = Arc::new(connected.map_err(|error| TierError::Store(error.to_string()))?);
 
-        self.warnings.lock().clone_from(&connection.warnings);
+        // Only uploads show whether the store takes checksums, and they use the common pool.
+        if matches!(pool, Pool::Common) {
+            self.warnings.lock().clone_from(&connection.warnings);
+        }
         *known = Some(Connected { connection: Arc::clone(&connection), since: Instant::now() });
         Ok(connection)
     }
@@ -346,28 +437,32 @@ impl Bucket for Store {
 
     async fn list(&self, prefix: &str) -> TierResult<Sizes> {
         let mut sizes = Sizes::new();
-        let mut listing = None;
-        loop {
-            // Each page has its own deadline.
-            let listing = &mut listing;
-            let page = self.call(prefix, |store, path| async move {
-                let objects = listing.get_or_insert_with(|| store.objects.list(Some(&path)));
-                let mut page = Vec::new();
-                while page.len() < OBJECTS_MAX
-                    && let Some(object) = objects.next().await
-                {
-                    page.push(object?);
-                }
-                Ok(page)
-            });
-            let page = page.await.map_err(no_bucket)?;
+        let keep = |name, size| {
+            sizes.insert(name, size);
+            ControlFlow::Continue(())
+        };
+        self.visit_objects(Pool::Common, prefix, keep).await?;
+        Ok(sizes)
+    }
 
-            let is_last = page.len() < OBJECTS_MAX;
-            sizes.extend(page.into_iter().map(|object| (object.location.into(), object.size)));
-            if is_last {
-                return Ok(sizes);
-            }
-        }
+    async fn scan(&self, prefix: &str, visit: impl FnMut(String, u64) -> ControlFlow<()>) -> TierResult {
+        self.scan_in_turn(prefix, visit).await
+    }
+
+    async fn is_empty(&self, prefix: &str) -> TierResult<bool> {
+        self.is_empty_in_turn(prefix).await
+    }
+
+    async fn load<T>(&self, name: &str, parse: impl FnOnce(&[u8]) -> T) -> TierResult<T> {
+        self.load_in_turn(name, parse).await
+    }
+
+    async fn save(&self, name: &str, encode: impl FnOnce() -> Vec<u8>) -> TierResult {
+        self.save_in_turn(name, encode).await
+    }
+
+    fn can_save_at_once(&self) -> bool {
+        self.has_turn_to_save()
     }
 
     async fn delete(&self, names: &mut Vec<String>) -> TierResult {

@@ -2,6 +2,11 @@
 //!
 //! Format: see [`checksum`]. The contents are one JSON object.
 
+mod list;
+mod packed;
+#[cfg(test)]
+mod tests;
+
 use std::fmt;
 use std::ops::Range;
 
@@ -10,6 +15,7 @@ use ketcd_log::format::leader_epochs::Epochs;
 use ketcd_protocol::records::batch::BatchHeader;
 use serde::{Deserialize, Serialize};
 
+pub use self::list::{Iter, RemoteSegments};
 use super::store::Sizes;
 
 const TITLE: &str = "ketcd-manifest 1";
@@ -85,7 +91,7 @@ impl Version {
 /// The batches from the end of the remote segment before it to the end of a segment of the leader that copied
 /// them, or of its committed part.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
-#[serde(into = "RemoteSegmentRow", from = "RemoteSegmentRow")]
+#[serde(into = "RemoteSegmentRow", try_from = "RemoteSegmentRow")]
 pub struct RemoteSegment {
     pub start: Offset,
     pub end: Offset,
@@ -109,11 +115,23 @@ impl From<RemoteSegment> for RemoteSegmentRow {
     }
 }
 
-impl From<RemoteSegmentRow> for RemoteSegment {
-    fn from(row: RemoteSegmentRow) -> Self {
+impl TryFrom<RemoteSegmentRow> for RemoteSegment {
+    type Error = &'static str;
+
+    fn try_from(row: RemoteSegmentRow) -> Result<Self, Self::Error> {
         let (start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms) = row;
-        Self { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms }
+        if start.min(end) < Offset::ZERO {
+            return Err("an offset is negative");
+        }
+        Ok(Self { start, end, version, size_bytes, meta_bytes, largest_timestamp, uploaded_ms })
     }
+}
+
+/// One of the two objects of a remote segment.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Object {
+    Log,
+    Meta,
 }
 
 impl RemoteSegment {
@@ -133,6 +151,13 @@ impl RemoteSegment {
         format!("{prefix}/pieces/{:020}", start.get())
     }
 
+    /// The offset in the name of an object. `None` if ketcd has not written this name.
+    pub(super) fn start_in_name(name: &str) -> Option<Offset> {
+        let (_folder, file) = name.rsplit_once('/')?;
+        let (offset, _version) = file.split_once('-')?;
+        Offset::new(offset.parse().ok()?)
+    }
+
     /// The object with its batches.
     pub fn log_name(&self, prefix: &str) -> String {
         format!("{}-{}.log", Self::names_from(prefix, self.start), self.version)
@@ -142,9 +167,23 @@ impl RemoteSegment {
         format!("{}-{}.meta", Self::names_from(prefix, self.start), self.version)
     }
 
+    pub fn name_of(&self, object: Object, prefix: &str) -> String {
+        match object {
+            Object::Log => self.log_name(prefix),
+            Object::Meta => self.meta_name(prefix),
+        }
+    }
+
+    pub const fn size_of(&self, object: Object) -> u64 {
+        match object {
+            Object::Log => self.size_bytes,
+            Object::Meta => self.meta_bytes as u64,
+        }
+    }
+
     /// The names and sizes of both of its objects.
     pub fn objects(&self, prefix: &str) -> [(String, u64); 2] {
-        [(self.log_name(prefix), self.size_bytes), (self.meta_name(prefix), self.meta_bytes as u64)]
+        [Object::Log, Object::Meta].map(|object| (self.name_of(object, prefix), self.size_of(object)))
     }
 
     /// The name of one of its objects that a listing lacks, or shows with another size.
@@ -197,9 +236,8 @@ pub struct Manifest {
     pub start: Offset,
     /// Earlier records are copied or deleted.
     pub end: Offset,
-    /// In the order of their offsets, which never overlap.
     #[serde(rename = "pieces")]
-    pub remote_segments: Vec<RemoteSegment>,
+    pub remote_segments: RemoteSegments,
     /// The leader epochs of their records.
     pub epochs: Epochs,
     /// The `fingerprint` of the last batch.
@@ -213,7 +251,7 @@ pub struct Manifest {
 impl Manifest {
     pub(super) fn encode(&self) -> Vec<u8> {
         let stored = Self {
-            remote_segments: self.recent_remote_segments().to_vec(),
+            remote_segments: self.recent_remote_segments().to_list(),
             epochs: self.epochs.clone(),
             base: self.base.clone(),
             ..*self
@@ -226,14 +264,13 @@ impl Manifest {
     }
 
     pub fn size_bytes(&self) -> u64 {
-        self.remote_segments.iter().map(|remote_segment| remote_segment.size_bytes).sum()
+        self.remote_segments.iter().size_bytes()
     }
 
     /// The remote segments that have `offset` or later ones.
-    pub fn remote_segments_from(&self, offset: Offset) -> &[RemoteSegment] {
+    pub fn remote_segments_from(&self, offset: Offset) -> Iter<'_> {
         let first = self.remote_segments.partition_point(|remote_segment| remote_segment.end <= offset);
-        let (_, from_offset) = self.remote_segments.split_at(first);
-        from_offset
+        self.remote_segments.range(first..self.remote_segments.len())
     }
 
     /// The offsets of a remote segment that are not deleted.
@@ -242,10 +279,10 @@ impl Manifest {
     }
 
     /// The remote segments that the base does not list.
-    pub(super) fn recent_remote_segments(&self) -> &[RemoteSegment] {
+    pub(super) fn recent_remote_segments(&self) -> Iter<'_> {
         match &self.base {
             Some(base) => self.remote_segments_from(base.end),
-            None => &self.remote_segments,
+            None => self.remote_segments.iter(),
         }
     }
 
@@ -260,9 +297,7 @@ impl Manifest {
         if batch.next_offset() >= self.end.get() {
             return self.last_crc.is_some_and(|last| last != crc);
         }
-        self.remote_segments
-            .iter()
-            .all(|remote_segment| remote_segment.largest_timestamp < batch.max_timestamp)
+        self.remote_segments.iter().largest_timestamp() < Some(batch.max_timestamp)
     }
 
     /// The leader epoch of a copied record.
