@@ -4,6 +4,9 @@
 //! fetch without a session has a waiter of its own while it waits. When a partition changes, it adds itself
 //! to the list of each registered waiter, much as a file does with epoll. So the cost of a fetch depends only
 //! on the number of changed partitions. The waiting task is woken once, when enough bytes are readable.
+//!
+//! The fetches of a share group compete for the same records, so a partition knows only one [`GroupWaiter`]
+//! for all of them.
 
 use std::collections::VecDeque;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -174,16 +177,35 @@ impl FetchWaiter {
     }
 }
 
-/// The fetches that watch one partition, keyed by the address of their [`FetchWaiter`]. Each entry holds a
-/// weak reference to the waiter, which keeps that address from being reused.
+/// Stands for fetches of which only one gets each committed record. The partition calls it under a lock, so
+/// it must not call the partition.
+pub trait GroupWaiter: Send + Sync {
+    /// Wakes one fetch, because more records may be readable.
+    fn wake_one(self: Arc<Self>);
+
+    /// Wakes every fetch, because of a change that each of them must report to its client.
+    fn wake_all(&self);
+}
+
+/// The fetches that watch one partition, keyed by the address of their waiter. Each entry holds a weak
+/// reference to the waiter, which keeps that address from being reused.
 #[derive(Debug, Default)]
 pub struct FetchWaiters(Mutex<HashMap<usize, Registration>>);
 
 #[derive(Debug)]
-struct Registration {
-    watch: Weak<FetchWaiter>,
-    /// The key by which this fetch names the partition.
-    partition: PartitionKey,
+enum Registration {
+    /// A fetch, with the key by which it names the partition.
+    Fetch(Weak<FetchWaiter>, PartitionKey),
+    Group(Weak<dyn GroupWaiter>),
+}
+
+impl Registration {
+    fn is_in_use(&self) -> bool {
+        match self {
+            Self::Fetch(watch, _) => watch.strong_count() > 0,
+            Self::Group(group) => group.strong_count() > 0,
+        }
+    }
 }
 
 impl FetchWaiters {
@@ -192,29 +214,59 @@ impl FetchWaiters {
     /// other fetches.
     #[inline]
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
+        let new = || Registration::Fetch(Arc::downgrade(watch), partition.clone());
+        self.register(Arc::as_ptr(watch).addr(), new);
+    }
+
+    /// Registers `group` with this partition until `group` is dropped.
+    pub fn add_group(&self, group: &Arc<impl GroupWaiter + 'static>) {
+        let new = || {
+            let weak = Arc::downgrade(group);
+            Registration::Group(weak)
+        };
+        self.register(Arc::as_ptr(group).addr(), new);
+    }
+
+    #[inline]
+    fn register(&self, address: usize, new: impl FnOnce() -> Registration) {
         let mut watches = self.0.lock();
         if watches.len() == watches.capacity() {
-            watches.retain(|_, other| other.watch.strong_count() > 0);
+            watches.retain(|_, other| other.is_in_use());
             // With this much room, the next search for dropped waiters comes only when the number of entries
             // has doubled.
             let count = watches.len();
             watches.reserve(count);
         }
 
-        let new = || Registration { watch: Arc::downgrade(watch), partition: partition.clone() };
-        watches.entry(Arc::as_ptr(watch).addr()).or_insert_with(new);
+        watches.entry(address).or_insert_with(new);
     }
 
     /// Lists this partition as changed in each waiter for whose kind `concerns` returns true, and then calls
-    /// `tell` with that waiter.
-    fn changed(&self, concerns: impl Fn(Readable) -> bool, tell: impl Fn(&FetchWaiter)) {
+    /// `tell` with that waiter. If the change concerns committed records, it calls `tell_group` with each
+    /// [`GroupWaiter`].
+    fn changed(
+        &self,
+        concerns: impl Fn(Readable) -> bool,
+        tell: impl Fn(&FetchWaiter),
+        tell_group: impl Fn(Arc<dyn GroupWaiter>),
+    ) {
         let mut watches = self.0.lock();
         let registered = watches.len();
-        watches.retain(|_, Registration { watch, partition }| {
-            let Some(watch) = watch.upgrade() else { return false };
-            if concerns(watch.readable) {
-                watch.mark(partition);
-                tell(&watch);
+        watches.retain(|_, registration| {
+            match registration {
+                Registration::Fetch(watch, partition) => {
+                    let Some(watch) = watch.upgrade() else { return false };
+                    if concerns(watch.readable) {
+                        watch.mark(partition);
+                        tell(&watch);
+                    }
+                }
+                Registration::Group(group) => {
+                    let Some(group) = group.upgrade() else { return false };
+                    if concerns(Readable::Committed) {
+                        tell_group(group);
+                    }
+                }
             }
             true
         });
@@ -227,7 +279,7 @@ impl FetchWaiters {
 
     /// Tells the fetches of the kind `readable` that they can read `bytes` more bytes.
     pub fn grew(&self, readable: Readable, bytes: i64) {
-        self.changed(|of| of == readable, |watch| watch.count_readable(bytes));
+        self.changed(|of| of == readable, |watch| watch.count_readable(bytes), GroupWaiter::wake_one);
     }
 
     /// Tells the fetches of followers that the high watermark or the log start offset has changed. With
@@ -241,17 +293,18 @@ impl FetchWaiters {
                     watch.wake_next();
                 }
             },
+            drop,
         );
     }
 
     /// Wakes the fetches of consumers, because a download from the bucket has finished or failed.
     pub fn downloaded(&self) {
-        self.changed(|of| of == Readable::Committed, FetchWaiter::wake_next);
+        self.changed(|of| of == Readable::Committed, FetchWaiter::wake_next, GroupWaiter::wake_one);
     }
 
     /// Wakes every fetch, because the role of this replica has changed.
     pub fn role_changed(&self) {
-        self.changed(|_| true, FetchWaiter::wake_next);
+        self.changed(|_| true, FetchWaiter::wake_next, |group| group.wake_all());
     }
 }
 

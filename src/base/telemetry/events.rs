@@ -122,6 +122,8 @@ metrics! {
     /// Records whose lock has expired
     /// (kafka.server:type=SharePartitionMetrics,name=AcquisitionLockTimeoutPerSec)
     SHARE_RECORDS_EXPIRED = counter ketcd_share_records_expired;
+    /// Times that a waiting ShareFetch request was woken to look for records
+    SHARE_FETCH_WAKEUPS = counter ketcd_share_fetch_wakeups;
     /// Share partitions that lost their locks because the share coordinator did not store their state
     SHARE_PARTITIONS_DROPPED = counter ketcd_share_partitions_dropped;
 }

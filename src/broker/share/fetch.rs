@@ -1,12 +1,13 @@
 //! The fetch of a share session: it acquires records in its partitions, and waits if there are none.
 //!
 //! It checks only the partitions in the session's watch, in their order there. One that had records goes to
-//! the end, so none starves; one that had none leaves the watch until it changes, so idle partitions cost
-//! nothing.
+//! the end, so none starves; one that had none leaves the watch until a turn reaches the session (see
+//! [`turns`](super::turns)), so idle partitions cost nothing.
 
 use std::pin::pin;
 use std::sync::Arc;
 
+use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::metrics::{self, Flow};
 use ketcd_coordinator::share::partition::Acquisition;
 use ketcd_protocol::error::ErrorCode;
@@ -17,6 +18,7 @@ use super::loaded::{LeaderPartition, NO_STATE, PendingWrites};
 use super::read::AcquireRequest;
 use super::request::{GRACE, Limits, PartitionResponses, RequestTimes, ShareRequest};
 use super::sessions::{CachedPartition, Session};
+use super::turns::{Demand, Turn};
 use crate::fetch::FetchError;
 use crate::fetch::cold::DiskWait;
 
@@ -37,21 +39,45 @@ struct Found {
     not_ready: Vec<Arc<CachedPartition>>,
 }
 
+/// Whether the partitions have the minimum of bytes that a fetch asks for.
+#[derive(Clone, Copy)]
+enum Supply {
+    Enough,
+    TooLittle,
+    /// The partitions that this session can read have too little, but another session may be able to read
+    /// more of them.
+    Unknown,
+}
+
 impl Fetch<'_> {
     /// Ends with the first records, or with an error that is new to the member: it would fetch again
     /// immediately after an old one.
     pub async fn run(self, responses: &mut PartitionResponses) {
+        let demand = (self.min_bytes() > 1).then(|| self.session.demand(self.min_bytes()));
+        let mut turn = None;
         while !self.session.ended.is_cancelled() {
             let now = tokio::time::Instant::now();
             let has_passed = |deadline| now >= deadline || self.share_groups.cx.stopping.is_cancelled();
             let mut steps = self.share_groups.steps_of(self.session);
-            let all_due = self.session.mark_all_if_due(now);
+            let all_due = self.session.recheck_if_due(now);
 
             let mut disk_wait = DiskWait::default();
-            let is_due =
-                has_passed(self.time.deadline) || self.has_min_bytes(&mut steps, &mut disk_wait).await;
-            let found =
-                if is_due { self.acquire(&mut steps, &mut disk_wait).await } else { Found::default() };
+            let supply = if has_passed(self.time.deadline) {
+                Supply::Enough
+            } else {
+                self.supply(&mut steps, &mut disk_wait).await
+            };
+            let found = match (supply, turn) {
+                (Supply::Enough, turn) => self.acquire(&mut steps, &mut disk_wait, turn).await,
+                (Supply::TooLittle, Some(turn)) => {
+                    turn.pass_over(demand);
+                    Found::default()
+                }
+                (_, turn) => {
+                    drop(turn);
+                    Found::default()
+                }
+            };
             for (held, source, taking) in found.records {
                 deliver(&held, &source, taking, responses);
             }
@@ -63,8 +89,12 @@ impl Fetch<'_> {
             }
 
             let wakes_at = if has_passed(self.time.deadline) { deadline } else { self.time.deadline };
-            self.wait(wakes_at.min(all_due)).await;
+            turn = self.wait(wakes_at.min(all_due), demand).await;
         }
+    }
+
+    fn min_bytes(&self) -> usize {
+        usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes)
     }
 
     /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
@@ -72,28 +102,26 @@ impl Fetch<'_> {
         self.share_groups.cx.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
     }
 
-    /// The source of a partition, if it is ready. The session watches it from now on.
+    /// The source of a partition, if it is ready. The session is in its queue from now on.
     fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
-        let watch = &self.session.watch;
-        let key = held.watch_key();
-        held.slot.watches.add(watch, &key);
+        held.place.enter();
 
         let Some(source) = self.share_groups.readable_source(self.asked, held)? else { return Ok(None) };
         if source.loaded.is_late() {
             return Ok(None);
         }
-        source.partition.watch(watch, &key);
+        source.partition.watch_as_group(&held.slot.queue);
         Ok(Some(source))
     }
 
-    /// It also returns true if the disk takes too long to tell.
-    async fn has_min_bytes(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> bool {
-        let mut lacking =
-            usize::try_from(self.asked.request.min_bytes).unwrap_or(0).min(self.limits.max_bytes);
+    /// The supply also counts as enough if the disk takes too long to tell, or if there is a new error.
+    async fn supply(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> Supply {
+        let mut lacking = self.min_bytes();
         if lacking <= 1 {
-            return true;
+            return Supply::Enough;
         }
 
+        let mut supply = Supply::TooLittle;
         for held in self.session.marked() {
             match self.source(&held) {
                 Ok(Some(source)) => {
@@ -104,19 +132,25 @@ impl Fetch<'_> {
                         .unwrap_or(lacking);
                     lacking = lacking.saturating_sub(available);
                 }
-                Err(error) if held.is_new(error.code) => return true,
-                _ => {}
+                Err(error) if held.is_new(error.code) => return Supply::Enough,
+                _ => supply = Supply::Unknown,
             }
             if lacking == 0 || disk_wait.is_over() {
-                return true;
+                return Supply::Enough;
             }
         }
-        false
+        supply
     }
 
-    async fn acquire(&self, steps: &mut PendingWrites<'_>, disk_wait: &mut DiskWait) -> Found {
+    /// Acquires records in the marked partitions. `turn` is passed on, unless its partition has none left.
+    async fn acquire(
+        &self,
+        steps: &mut PendingWrites<'_>,
+        disk_wait: &mut DiskWait,
+        mut turn: Option<Turn>,
+    ) -> Found {
         let request = self.asked.request;
-        let watch = &self.session.watch;
+        let watch = &self.session.waiter.watch;
         let mut found = Found::default();
         let completes_batches = request.acquire_mode != RECORD_LIMIT;
         let acquisition =
@@ -140,7 +174,16 @@ impl Fetch<'_> {
 
             let next = taking.of_next_partition();
             let is_complete = taking.is_complete();
+            if let Some(turn) = turn.take_if(|turn| turn.is_at(&held.place)) {
+                // Records that are still in the bucket get a new turn when their download ends.
+                let found_nothing = taking.size_bytes == 0 && !is_complete;
+                if found_nothing || !source.has_available(steps) {
+                    turn.end();
+                }
+            }
+
             if taking.size_bytes > 0 {
+                held.place.move_to_end();
                 watch.mark(&held.watch_key());
                 found.records.push((held, source, taking));
             } else if is_complete {
@@ -177,13 +220,17 @@ impl Fetch<'_> {
         Ok(Some(source))
     }
 
-    async fn wait(&self, deadline: tokio::time::Instant) {
-        tokio::select! {
-            () = self.session.watch.woken() => {}
-            () = tokio::time::sleep_until(deadline) => {}
-            () = self.session.ended.cancelled() => {}
-            () = self.share_groups.cx.stopping.cancelled() => {}
-        }
+    async fn wait(&self, deadline: tokio::time::Instant, demand: Option<Demand>) -> Option<Turn> {
+        let waiter = &self.session.waiter;
+        let wait = async {
+            tokio::select! {
+                () = waiter.watch.woken() => events::SHARE_FETCH_WAKEUPS.count(),
+                () = tokio::time::sleep_until(deadline) => {}
+                () = self.session.ended.cancelled() => {}
+                () = self.share_groups.cx.stopping.cancelled() => {}
+            }
+        };
+        waiter.accept_turn(demand, wait).await
     }
 }
 

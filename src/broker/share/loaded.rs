@@ -19,7 +19,7 @@ use ketcd_coordinator::share::progress::Progress;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::WriteState;
 use ketcd_replication::Partition;
-use ketcd_replication::fetch_waiter::Readable;
+use ketcd_replication::fetch_waiter::GroupWaiter as _;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
 
@@ -206,7 +206,7 @@ impl ShareGroups {
         drop(core);
 
         if wakes {
-            source.slot.watches.grew(Readable::Committed, 1);
+            Arc::clone(&source.slot.queue).wake_one();
         }
         if is_sooner {
             loaded.expires_sooner.notify_one();

@@ -2,7 +2,8 @@
 //! [`SharePartition`](ketcd_coordinator::share::partition::SharePartition).
 //!
 //! A request enters its session ([`sessions`]), which names the partitions. [`request`] applies the
-//! acknowledgements; `fetch` waits for records, which `read` takes from the log.
+//! acknowledgements; `fetch` waits for records, which `read` takes from the log. `turns` decides which of
+//! the waiting fetches is woken.
 //!
 //! Requests never talk to a share coordinator. Tasks in the background load the state of a partition
 //! (`slot`), store it (`loaded`) and write its dead letters (`dead_letters`); their requests are sent in
@@ -24,6 +25,7 @@ pub mod request;
 pub mod sessions;
 mod slot;
 pub mod state;
+mod turns;
 
 use std::sync::{Arc, Weak};
 

@@ -148,6 +148,12 @@ impl LeaderPartition {
         Ok(if is_cut { enough } else { read.size_bytes })
     }
 
+    /// Whether the log has a record that another fetch could acquire. It does not read the log.
+    pub fn has_available(&self, steps: &mut PendingWrites<'_>) -> bool {
+        let end = readable_end(&self.partition, &steps.step);
+        self.next_to_read(steps, &Acquisition::ANY_RECORD).is_some_and(|from| from < end.get())
+    }
+
     fn next_to_read(&self, steps: &mut PendingWrites<'_>, acquisition: &Acquisition) -> Option<i64> {
         let log_start = self.partition.start_or_zero().get();
         steps.apply(self, |core, step| {

@@ -5,16 +5,18 @@
 //! then released. A share partition stays in memory as long as a session holds it.
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicI16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
 use std::time::Duration;
 
+use foldhash::quality::FixedState;
 use ketcd_coordinator::group::command::Name;
 use ketcd_coordinator::share::ShareKey;
 use ketcd_coordinator::share::partition::{LockOwner, SharePartition};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_fetch::{CLOSES, OPENS, ShareFetch};
-use ketcd_replication::fetch_waiter::{FetchWaiter, PartitionKey, TopicKey};
+use ketcd_replication::fetch_waiter::{PartitionKey, TopicKey};
 use parking_lot::Mutex;
 use tokio::time::Instant;
 use tokio_util::sync::CancellationToken;
@@ -23,6 +25,7 @@ use super::ShareGroups;
 use super::loaded::{LeaderPartition, PendingWrites};
 use super::request::ShareRequest;
 use super::slot::{CHECK_INTERVAL, Slot};
+use super::turns::{Demand, Place, Waiter};
 use crate::context::partitions::PartitionId;
 use crate::fetch::look_up::find;
 
@@ -60,8 +63,7 @@ pub(super) struct Session {
     pub holder: LockOwner,
     /// Cancelled when it ends.
     pub ended: CancellationToken,
-    /// The partitions that may have records, in the order in which they are fetched.
-    pub watch: Arc<FetchWaiter>,
+    pub waiter: Arc<Waiter>,
     connection: u64,
     /// Lock order: the table, then this.
     state: Mutex<State>,
@@ -99,15 +101,25 @@ impl Session {
 
     /// The fetched partitions in the watch.
     pub fn marked(&self) -> Vec<Arc<CachedPartition>> {
-        self.watch.peek().iter().filter_map(|key| self.fetched(key)).collect()
+        self.waiter.watch.peek().iter().filter_map(|key| self.fetched(key)).collect()
     }
 
-    /// Adds all partitions to the watch if that is due. Returns when it is due next.
-    pub fn mark_all_if_due(&self, now: Instant) -> Instant {
+    /// The demand of a fetch that waits for `min_bytes` in the present partitions.
+    pub fn demand(&self, min_bytes: usize) -> Demand {
+        let State { partitions, forgotten, .. } = &*self.state.lock();
+        let mut hasher = FixedState::default().build_hasher();
+        min_bytes.hash(&mut hasher);
+        partitions.keys().filter(|id| !forgotten.contains(id)).for_each(|id| id.hash(&mut hasher));
+        Demand(hasher.finish())
+    }
+
+    /// Has all partitions checked again if that is due, by this session or by another one. Returns when it is
+    /// due next.
+    pub fn recheck_if_due(&self, now: Instant) -> Instant {
         let State { all_due, partitions, .. } = &mut *self.state.lock();
         all_due.take_if(|due| *due <= now);
         *all_due.get_or_insert_with(|| {
-            partitions.values().for_each(|held| self.watch.mark(&held.watch_key()));
+            partitions.values().for_each(|held| held.slot.queue.recheck(now));
             now + CHECK_INTERVAL
         })
     }
@@ -116,6 +128,7 @@ impl Session {
 /// A partition in a session.
 pub(super) struct CachedPartition {
     pub slot: Arc<Slot>,
+    pub place: Place,
     /// When the member began to fetch it. The share partition must have been compared with the stored one
     /// since.
     pub since: Duration,
@@ -218,11 +231,11 @@ impl Table {
 
         for id in named(request) {
             if !partitions.contains_key(&id) || (fetches.is_some() && forgotten.remove(&id)) {
-                let held = self.hold(&session.group, id, fetches.unwrap_or_default());
+                let held = self.hold(session, id, fetches.unwrap_or_default());
                 if fetches.is_none() {
                     forgotten.insert(id);
                 }
-                session.watch.mark(&held.watch_key());
+                session.waiter.watch.mark(&held.watch_key());
                 partitions.insert(id, Arc::new(held));
             }
         }
@@ -232,13 +245,15 @@ impl Table {
         forgotten.extend(dropped.filter(|id| partitions.contains_key(id)));
     }
 
-    fn hold(&mut self, group: &Name, partition: PartitionId, since: Duration) -> CachedPartition {
+    fn hold(&mut self, session: &Session, partition: PartitionId, since: Duration) -> CachedPartition {
         let (topic, index) = partition;
-        let key = ShareKey { group: group.clone(), topic, index };
+        let key = ShareKey { group: session.group.clone(), topic, index };
         let known = self.slots.entry(key.clone()).or_default();
         let slot = known.upgrade().unwrap_or_else(|| Arc::new(Slot::new(key)));
         *known = Arc::downgrade(&slot);
-        CachedPartition { slot, since, last_error: AtomicI16::new(0) }
+
+        let place = Place::new(&slot.queue, &session.waiter);
+        CachedPartition { slot, place, since, last_error: AtomicI16::new(0) }
     }
 }
 

@@ -12,7 +12,7 @@ use ketcd_coordinator::share::ShareKey;
 use ketcd_coordinator::share::progress::Progress;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
-use ketcd_replication::fetch_waiter::FetchWaiters;
+use ketcd_replication::fetch_waiter::{GroupWaiter as _, PartitionKey, TopicKey};
 use ketcd_replication::{Acks, Partition};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -23,6 +23,7 @@ use super::loaded::{LeaderPartition, Loaded};
 use super::request::RequestTimes;
 use super::sessions::CachedPartition;
 use super::state::{StateRequest, checked};
+use super::turns::Queue;
 use crate::errors::ApiError;
 use crate::fetch::FetchError;
 use crate::fetch::look_up::find;
@@ -37,12 +38,14 @@ pub(super) struct Slot {
     pub key: ShareKey,
     pub loaded: ArcSwapOption<Loaded>,
     is_loading: AtomicBool,
+    /// A request cannot use the share partition before the next load or comparison has ended.
+    is_awaited: AtomicBool,
     /// The last load or comparison has failed, perhaps because the group has no state here.
     load_has_failed: AtomicBool,
     /// When the last load or comparison began that has succeeded.
     checked_at: Mutex<Duration>,
     /// Sessions that wait for records to become available.
-    pub watches: FetchWaiters,
+    pub queue: Arc<Queue>,
     /// Wakes requests that wait for a load or a write.
     pub changed: Notify,
     pub state_failures: Failures,
@@ -51,13 +54,15 @@ pub(super) struct Slot {
 
 impl Slot {
     pub fn new(key: ShareKey) -> Self {
+        let queue = Queue::new(PartitionKey { topic: TopicKey::Id(key.topic), index: key.index });
         Self {
             key,
             loaded: ArcSwapOption::empty(),
             is_loading: AtomicBool::new(false),
+            is_awaited: AtomicBool::new(false),
             load_has_failed: AtomicBool::new(false),
             checked_at: Mutex::default(),
-            watches: FetchWaiters::default(),
+            queue,
             changed: Notify::new(),
             state_failures: Failures::default(),
             letter_failures: Failures::default(),
@@ -76,7 +81,7 @@ impl Slot {
     /// Wakes all requests that wait for this share partition.
     pub fn wake(&self) {
         self.changed.notify_waiters();
-        self.watches.role_changed();
+        self.queue.wake_all();
     }
 
     /// Repeats `check` after each load and write, until it returns a value or the request may not wait any
@@ -107,6 +112,10 @@ impl ShareGroups {
         let usable = slot.usable(partition.check_leader(None)?);
         let loaded = if checked_at > held.since { usable } else { None };
 
+        // ORDER: before the look at `is_loading`, so that a load which is about to end wakes this request.
+        if loaded.is_none() {
+            slot.is_awaited.store(true, Ordering::SeqCst);
+        }
         self.load_if_due(slot, &partition, loaded.is_none());
         Ok(loaded.map(|loaded| LeaderPartition { partition, slot: Arc::clone(slot), loaded }))
     }
@@ -138,7 +147,10 @@ impl ShareGroups {
         }
 
         slot.is_loading.store(false, Ordering::SeqCst);
-        slot.wake();
+        // A routine comparison concerns none of the waiting fetches.
+        if slot.is_awaited.swap(false, Ordering::SeqCst) {
+            slot.wake();
+        }
     }
 
     /// Returns the pause before the next attempt.

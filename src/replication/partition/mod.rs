@@ -54,7 +54,7 @@ pub use roles::Applied;
 use tokio::sync::Notify;
 
 use super::events::PartitionEvents;
-use super::fetch_waiter::{FetchWaiter, FetchWaiters, PartitionKey};
+use super::fetch_waiter::{FetchWaiter, FetchWaiters, GroupWaiter, PartitionKey};
 use super::follower::EpochLog;
 use super::leader::{HandOver, Leader, UnsettledChange};
 use super::traffic::Traffic;
@@ -436,6 +436,11 @@ impl Partition {
     #[inline]
     pub fn watch(&self, watch: &Arc<FetchWaiter>, key: &PartitionKey) {
         self.watches.add(watch, key);
+    }
+
+    /// Subscribes the fetches of a share group to this partition, until `group` is dropped.
+    pub fn watch_as_group(&self, group: &Arc<impl GroupWaiter + 'static>) {
+        self.watches.add_group(group);
     }
 
     /// Wakes all fetches and acknowledgements that wait for this partition.

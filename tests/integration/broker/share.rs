@@ -12,7 +12,7 @@ use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
 use ketcd::client::messages::{CreatePartitionsRequest, DeleteGroupsRequest, GroupId};
 use ketcd::protocol::error::ErrorCode;
-use ketcd::protocol::messages::share_fetch::{OPENS, ShareFetch, ShareFetchResponse};
+use ketcd::protocol::messages::share_fetch::{OPENS, RECORD_LIMIT, ShareFetch, ShareFetchResponse};
 use ketcd::protocol::messages::share_group::AlterShareGroupOffsets;
 use ketcd::types::TopicId;
 
@@ -69,6 +69,45 @@ async fn fetch_acquires_nothing_before_min_bytes_are_there() {
     let large = "x".repeat(2_000);
     let (response, _) = tokio::join!(fetch, async { produce_values(&mut peer, &name, 0, &[&large]).await });
     assert_eq!(acquired(&response), [(0..2, 1)]);
+}
+
+/// Two members that have found nothing in their partition. The first one is the next to be woken.
+async fn idle_members() -> (BrokerConn, String, [ShareMember; 2]) {
+    let (peer, name) = queue(shared(), &["a"]).await;
+    let mut first = member(shared(), &name, "first").await;
+    assert_eq!(first.fetch().await, [(0..1, 1)]);
+    assert_eq!(first.acknowledge(0..1, ACCEPT).await, ErrorCode::None);
+    let mut second = member(shared(), &name, "second").await;
+    assert_eq!([second.fetch().await, first.fetch().await], [[], []]);
+    (peer, name, [first, second])
+}
+
+#[tokio::test]
+async fn records_that_a_woken_fetch_leaves_go_to_the_next_member() {
+    let (mut peer, name, [mut first, mut second]) = idle_members().await;
+    let takes_one = first.fetch_loaded(|request| {
+        request.max_wait_ms = LONG_MS;
+        request.max_records = 1;
+        request.acquire_mode = RECORD_LIMIT;
+    });
+    let (response, _) = tokio::join!(takes_one, produce_values(&mut peer, &name, 0, &["b", "c"]));
+    assert_eq!(acquired(&response), [(1..2, 1)]);
+    assert_eq!(second.fetch().await, [(2..3, 1)]);
+}
+
+#[tokio::test]
+async fn fetch_that_waits_for_more_bytes_keeps_no_record_from_the_next_member() {
+    let (mut peer, name, [mut first, mut second]) = idle_members().await;
+    let wants_more = first.fetch_with(|request| {
+        request.max_wait_ms = LONG_MS;
+        request.min_bytes = 1 << 20;
+    });
+    let others = async { tokio::join!(second.wait(), produce_values(&mut peer, &name, 0, &["b"])).0 };
+    tokio::select! {
+        biased;
+        response = wants_more => panic!("{response:?}"),
+        records = others => assert_eq!(records, [(1..2, 1)]),
+    }
 }
 
 #[tokio::test]
