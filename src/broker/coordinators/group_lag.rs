@@ -10,7 +10,7 @@ use std::sync::Arc;
 use arc_swap::ArcSwap;
 use foldhash::{HashMap, HashSet};
 use futures_util::future::join_all;
-use ketcd_base::types::{BrokerId, task};
+use ketcd_base::types::{BrokerId, Millis, task};
 use ketcd_client::inter_broker::{Partitions, Range};
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_coordinator::group::command::{GroupKind, GroupState, Name};
@@ -18,6 +18,7 @@ use ketcd_coordinator::share::progress::Progress;
 use ketcd_replication::election;
 
 use super::Coordinators;
+use super::lag_series::GroupSummary;
 use crate::peers::{BrokerRequest, RESPONSE_TIMEOUT};
 
 /// Most committed offsets that one scrape reports: it must stay small however many groups there are.
@@ -64,7 +65,7 @@ pub struct GroupMetrics {
     pub states: BTreeMap<(GroupKind, GroupState), usize>,
     /// The lag of each group, in all partitions whose range is known.
     pub lags: BTreeMap<Name, i64>,
-    /// Their committed offsets, at most [`OFFSETS_MAX`].
+    /// Their committed offsets, at most [`OFFSETS_MAX`]. `lag_series` chooses them if there are more.
     pub committed: Vec<Committed>,
     /// Some committed offsets were left out.
     pub cut: bool,
@@ -89,23 +90,57 @@ impl Coordinators {
     /// Reads every committed offset, which takes too long for a thread that serves requests.
     pub fn group_metrics(&self) -> GroupMetrics {
         let mut numbers = GroupMetrics::default();
+        let mut with_members = HashSet::default();
         self.group.inspect(|shard| {
             for group in shard.listed() {
                 *numbers.states.entry((group.kind, group.state)).or_default() += 1;
+                if group.state != GroupState::Empty {
+                    with_members.insert(group.group);
+                }
             }
         });
 
         let ranges = self.scraped_ranges.0.load_full();
-        self.for_each_committed(|committed| {
+        let with_range = |committed: Committed| {
             let range = ranges.get(&(committed.topic.clone(), committed.partition)).copied();
             let range = range.or_else(|| self.own_range(&committed.topic, committed.partition));
-            numbers.add(Committed { range, ..committed });
+            Committed { range, ..committed }
+        };
+
+        let mut groups = BTreeMap::new();
+        self.for_each_committed(|committed, committed_ms| {
+            let group = groups.entry(committed.group.clone()).or_insert_with(|| GroupSummary {
+                has_members: with_members.contains(&committed.group),
+                is_share_group: committed.progress.is_some(),
+                ..GroupSummary::default()
+            });
+            group.offsets += 1;
+            group.committed_ms = group.committed_ms.max(committed_ms);
+            numbers.add(with_range(committed));
         });
+
+        if numbers.cut {
+            numbers.committed = self.chosen_offsets(&groups).into_iter().map(with_range).collect();
+        }
         numbers
     }
 
-    /// `visit` runs without a lock.
-    fn for_each_committed(&self, mut visit: impl FnMut(Committed)) {
+    /// The offsets that get series, if `groups` have more than [`OFFSETS_MAX`].
+    fn chosen_offsets(&self, groups: &BTreeMap<Name, GroupSummary>) -> Vec<Committed> {
+        let mut room = self.series_chooser.lock().choose(groups, OFFSETS_MAX, self.cx.clock.now_ms());
+
+        let mut chosen = Vec::with_capacity(OFFSETS_MAX);
+        self.for_each_committed(|committed, _| {
+            if let Some(left) = room.get_mut(&committed.group).filter(|left| **left > 0) {
+                *left -= 1;
+                chosen.push(committed);
+            }
+        });
+        chosen
+    }
+
+    /// Calls `visit` with each offset and the time of its commit. `visit` runs without a lock.
+    fn for_each_committed(&self, mut visit: impl FnMut(Committed, Millis)) {
         let image = self.cx.image();
         let mut page = Vec::with_capacity(OFFSETS_UNDER_LOCK);
 
@@ -116,15 +151,17 @@ impl Coordinators {
                     last,
                     OFFSETS_UNDER_LOCK,
                     &image,
-                    |group, topic, partition, offset| {
+                    |group, topic, partition, offset, committed_ms| {
                         let group = group.clone();
                         let topic = topic.clone();
-                        page.push(Committed { group, topic, partition, offset, progress: None, range: None });
+                        let committed =
+                            Committed { group, topic, partition, offset, progress: None, range: None };
+                        page.push((committed, committed_ms));
                     },
                 )
             }) {
                 last = Some(key);
-                page.drain(..).for_each(&mut visit);
+                page.drain(..).for_each(|(committed, committed_ms)| visit(committed, committed_ms));
             }
         }
 
@@ -134,10 +171,14 @@ impl Coordinators {
                 let topic = image.topic_by_id(key.topic)?.name.as_str().into();
                 let offset = progress.start();
                 let progress = Some(progress.clone());
-                Some(Committed { group, topic, partition: key.index, offset, progress, range: None })
+                let committed =
+                    Committed { group, topic, partition: key.index, offset, progress, range: None };
+                Some((committed, shard.written_ms(key)?))
             }));
         });
-        page.into_iter().for_each(visit);
+        for (committed, written_ms) in page {
+            visit(committed, written_ms);
+        }
     }
 
     /// Requests the ranges of the partitions that groups of this coordinator read.
@@ -158,7 +199,7 @@ impl Coordinators {
 
     fn partitions_of_groups(&self) -> BTreeSet<(String, i32)> {
         let mut partitions = HashSet::default();
-        self.for_each_committed(|committed| {
+        self.for_each_committed(|committed, _| {
             partitions.insert((committed.topic, committed.partition));
         });
         partitions.into_iter().map(|(topic, index)| (topic.to_string(), index)).collect()

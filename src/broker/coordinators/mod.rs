@@ -3,6 +3,7 @@
 
 pub mod group_lag;
 pub mod internal_topics;
+mod lag_series;
 mod restored_offsets;
 
 use std::collections::BTreeMap;
@@ -27,6 +28,7 @@ use parking_lot::Mutex;
 
 use self::group_lag::ScrapedRanges;
 use self::internal_topics::Creation;
+use self::lag_series::SeriesChooser;
 use self::restored_offsets::Pending;
 use super::admin::Admin;
 use super::context::BrokerContext;
@@ -44,6 +46,7 @@ pub struct Coordinators {
     /// The creations of internal topics, by name.
     creations: Mutex<BTreeMap<&'static str, Creation>>,
     scraped_ranges: ScrapedRanges,
+    series_chooser: Mutex<SeriesChooser>,
 }
 
 impl Coordinators {
@@ -78,6 +81,7 @@ impl Coordinators {
             share,
             creations: Mutex::default(),
             scraped_ranges: ScrapedRanges::default(),
+            series_chooser: Mutex::default(),
         })
     }
 

@@ -66,6 +66,7 @@ struct State {
     /// Only the leader of this epoch may write (rule G4).
     leader_epoch: i32,
     created_ms: Millis,
+    written_ms: Millis,
     progress: Progress,
 }
 
@@ -85,11 +86,20 @@ impl Shard for ShareShard {
         match record {
             Record::Snapshot(
                 key,
-                Some(Snapshot { state_epoch, leader_epoch, created_ms, start_offset, batches, .. }),
+                Some(Snapshot {
+                    state_epoch,
+                    leader_epoch,
+                    created_ms,
+                    written_ms,
+                    start_offset,
+                    batches,
+                    ..
+                }),
             ) => {
                 let progress = Progress::of(start_offset, &batches);
                 self.updated.remove(&key);
-                self.states.insert(key, State { state_epoch, leader_epoch, created_ms, progress });
+                self.states
+                    .insert(key, State { state_epoch, leader_epoch, created_ms, written_ms, progress });
             }
             Record::Snapshot(key, None) => drop(self.states.remove(&key)),
             Record::Update(key, update) => {
@@ -138,7 +148,7 @@ impl Shard for ShareShard {
             context.write(Record::Snapshot(key, None));
         }
         for key in std::mem::take(&mut self.updated) {
-            if let Some(state) = self.states.get(&key) {
+            if let Some(state) = self.states.get_mut(&key) {
                 state.write(context, &key);
             }
         }
@@ -150,6 +160,11 @@ impl ShareShard {
     pub fn progress(&self) -> impl Iterator<Item = (&ShareKey, &Progress)> {
         let all = self.states.iter().map(|(key, state)| (key, &state.progress));
         all.filter(|(_, progress)| progress.start() != NO_START)
+    }
+
+    /// When the state of a share partition was last written.
+    pub fn written_ms(&self, key: &ShareKey) -> Option<Millis> {
+        self.states.get(key).map(|state| state.written_ms)
     }
 
     /// The start offsets of all states, for a backup.
@@ -181,10 +196,11 @@ impl ShareShard {
             Some(state) if state.state_epoch == asked.state_epoch => return Ok(()),
             _ => {}
         }
-        let state = State {
+        let mut state = State {
             state_epoch: asked.state_epoch,
             leader_epoch: NO_LEADER,
             created_ms: context.now.wall_ms,
+            written_ms: context.now.wall_ms,
             progress: Progress::at(asked.start_offset),
         };
         state.write(context, &key);
@@ -264,7 +280,8 @@ impl State {
         }
     }
 
-    fn write(&self, context: &mut Context<'_>, key: &ShareKey) {
+    fn write(&mut self, context: &mut Context<'_>, key: &ShareKey) {
+        self.written_ms = context.now.wall_ms;
         let snapshot = Snapshot {
             snapshot_epoch: 0,
             state_epoch: self.state_epoch,
@@ -272,7 +289,7 @@ impl State {
             start_offset: self.progress.start(),
             finished: self.finished(),
             created_ms: self.created_ms,
-            written_ms: context.now.wall_ms,
+            written_ms: self.written_ms,
             batches: self.progress.batches(),
         };
         context.write(Record::Snapshot(key.clone(), Some(snapshot)));

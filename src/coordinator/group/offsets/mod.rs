@@ -412,20 +412,20 @@ impl Offsets {
         present.map(|(group, topic, partition, entry)| (group, topic, partition, entry.offset))
     }
 
-    /// Calls `visit` with the group, topic, partition and offset of at most `count` committed offsets after
-    /// the key `last`. Offsets of deleted topics are skipped. Returns the key for the next call, or `None` if
-    /// no offset was left.
+    /// Calls `visit` with the group, topic, partition, offset and commit time of at most `count` committed
+    /// offsets after the key `last`. Offsets of deleted topics are skipped. Returns the key for the next
+    /// call, or `None` if no offset was left.
     pub fn visit_after(
         &self,
         last: Option<OffsetKey>,
         count: usize,
         image: &ClusterImage,
-        mut visit: impl FnMut(&Name, &Name, i32, i64),
+        mut visit: impl FnMut(&Name, &Name, i32, i64, Millis),
     ) -> Option<OffsetKey> {
         let mut visited = None;
         for (key, group, topic, entry) in self.table.after(last).take(count) {
             if !is_gone(image, topic, entry.topic_id) {
-                visit(group, topic, key.partition, entry.offset);
+                visit(group, topic, key.partition, entry.offset, entry.commit_timestamp);
             }
             visited = Some(key);
         }
