@@ -38,8 +38,6 @@ pub(super) struct Slot {
     pub key: ShareKey,
     pub loaded: ArcSwapOption<Loaded>,
     is_loading: AtomicBool,
-    /// A request cannot use the share partition before the next load or comparison has ended.
-    is_awaited: AtomicBool,
     /// The last load or comparison has failed, perhaps because the group has no state here.
     load_has_failed: AtomicBool,
     /// When the last load or comparison began that has succeeded.
@@ -59,7 +57,6 @@ impl Slot {
             key,
             loaded: ArcSwapOption::empty(),
             is_loading: AtomicBool::new(false),
-            is_awaited: AtomicBool::new(false),
             load_has_failed: AtomicBool::new(false),
             checked_at: Mutex::default(),
             queue,
@@ -114,7 +111,7 @@ impl ShareGroups {
 
         // ORDER: before the look at `is_loading`, so that a load which is about to end wakes this request.
         if loaded.is_none() {
-            slot.is_awaited.store(true, Ordering::SeqCst);
+            held.place.await_load();
         }
         self.load_if_due(slot, &partition, loaded.is_none());
         Ok(loaded.map(|loaded| LeaderPartition { partition, slot: Arc::clone(slot), loaded }))
@@ -147,10 +144,8 @@ impl ShareGroups {
         }
 
         slot.is_loading.store(false, Ordering::SeqCst);
-        // A routine comparison concerns none of the waiting fetches.
-        if slot.is_awaited.swap(false, Ordering::SeqCst) {
-            slot.wake();
-        }
+        slot.changed.notify_waiters();
+        slot.queue.wake_after_load();
     }
 
     /// Returns the pause before the next attempt.

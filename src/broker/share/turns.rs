@@ -29,6 +29,8 @@ pub(super) struct Queue {
     partition: PartitionKey,
     /// By the numbers of their places. Lock order: this, then the locks of a [`Waiter`].
     waiters: Mutex<BTreeMap<u64, Arc<Waiter>>>,
+    /// The sessions that cannot use the share partition before the next load or comparison has ended.
+    awaiting_load: Mutex<BTreeMap<u64, Arc<Waiter>>>,
     next_number: AtomicU64,
     rechecked_at: Mutex<Option<Instant>>,
 }
@@ -38,6 +40,7 @@ impl Queue {
         Arc::new(Self {
             partition,
             waiters: Mutex::default(),
+            awaiting_load: Mutex::default(),
             next_number: AtomicU64::new(0),
             rechecked_at: Mutex::default(),
         })
@@ -51,6 +54,16 @@ impl Queue {
             *rechecked_at = Some(now);
             drop(rechecked_at);
             self.give_turn(0, None);
+        }
+    }
+
+    /// Wakes the sessions that have called [`Place::await_load`]. Each new session causes a comparison with
+    /// the stored state, which does not concern the others.
+    pub fn wake_after_load(&self) {
+        let awaiting = std::mem::take(&mut *self.awaiting_load.lock());
+        for waiter in awaiting.values() {
+            waiter.watch.mark(&self.partition);
+            waiter.watch.wake_next();
         }
     }
 
@@ -126,6 +139,11 @@ impl Place {
     pub fn enter(&self) {
         let mut waiters = self.queue.waiters.lock();
         waiters.entry(self.number.load(Ordering::Relaxed)).or_insert_with(|| Arc::clone(&self.waiter));
+    }
+
+    /// Has the session woken when the next load of the share partition ends.
+    pub fn await_load(&self) {
+        self.queue.awaiting_load.lock().insert(self.number.load(Ordering::Relaxed), Arc::clone(&self.waiter));
     }
 
     /// Leaves the queue, and takes the last place for the next entry. The caller must mark the partition in
