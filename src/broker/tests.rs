@@ -85,6 +85,7 @@ impl IdleBroker {
             permissions: None,
             pace: None,
             rotation: None,
+            read_ahead: None,
         };
         let fetches = Fetches::new(self.cx.clone());
         let mut reader = Reader::new(&fetches, &params, Instant::now() + NEVER);

@@ -93,6 +93,7 @@ impl RawApi for FetchRequest {
                 permissions: permissions.as_ref(),
                 pace: params.follower.is_none().then_some(&context.connection.fetch_pace),
                 rotation: Some(&context.connection.fetch_rotation),
+                read_ahead: Some(&context.connection.read_ahead),
                 ..params
             };
 
@@ -201,6 +202,7 @@ fn fetch_params(context: &RequestContext, request: &FetchRequest, size_bytes: us
         permissions: None,
         pace: None,
         rotation: None,
+        read_ahead: None,
     }
 }
 

@@ -12,7 +12,7 @@ use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_base::types::task;
 use ketcd_base::warn;
-use ketcd_broker::fetch::{FetchPace, FetchRotation};
+use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_handlers::Connection;
 use ketcd_handlers::dispatch::refused_batches::RefusedBatches;
@@ -139,6 +139,7 @@ impl Acceptor {
             share_sessions: ShareConnection::default(),
             fetch_pace: FetchPace::new(self.runtimes.are_cores_full()),
             fetch_rotation: FetchRotation::default(),
+            read_ahead: ReadAheadShare::default(),
             is_librdkafka: false.into(),
             awaits_memory: false.into(),
             is_of_broker: false.into(),

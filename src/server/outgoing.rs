@@ -21,8 +21,8 @@ use tokio::net::TcpStream;
 /// Maximum number of chunks in one write.
 const WRITE_CHUNKS_MAX: usize = 64;
 /// Fetched records were in memory when they were read. After this time in the queue they may have been
-/// evicted.
-const RESIDENT_FOR: Duration = Duration::from_millis(500);
+/// evicted: a disk with 1 GB/s replaces the page cache of a broker with 256 MiB in 200 ms.
+const RESIDENT_FOR: Duration = Duration::from_millis(50);
 
 /// Where the bytes go.
 pub(super) trait Destination: AsyncWrite + Unpin {
@@ -74,11 +74,17 @@ impl Outgoing {
         now: Duration,
         bytes_max: usize,
     ) -> Poll<io::Result<usize>> {
-        if now > *self.writes_since.get_or_insert(now) + RESIDENT_FOR {
+        // Records with a file are those of a reader that is behind. They may have been read ahead long before
+        // their fetch, and so may be the next that Linux evicts.
+        let has_file = self.chunks.iter().take(WRITE_CHUNKS_MAX).any(|chunk| chunk.file.is_some());
+        if now > *self.writes_since.get_or_insert(now) + RESIDENT_FOR || has_file {
+            // Pages that were loaded for a full socket could be evicted again before the client reads on.
+            if let Some(socket) = to.plain_socket() {
+                ready!(socket.poll_write_ready(cx))?;
+            }
             ready!(self.poll_resident(cx, bytes_max))?;
         }
 
-        let has_file = self.chunks.iter().take(WRITE_CHUNKS_MAX).any(|chunk| chunk.file.is_some());
         let written = if has_file && let Some(socket) = to.plain_socket() {
             ready!(self.poll_send(cx, socket, bytes_max))?
         } else {
@@ -100,7 +106,7 @@ impl Outgoing {
             let evicted: Vec<Bytes> =
                 evicted.map(|(slice, chunk)| chunk.bytes.slice(..slice.len())).collect();
             if !evicted.is_empty() {
-                let load = move || evicted.iter().try_for_each(|bytes| pages::populate(bytes));
+                let load = move || evicted.iter().try_for_each(|bytes| pages::populate_exactly(bytes));
                 self.loading = Some(task::spawn_blocking(load));
             }
         }

@@ -41,8 +41,8 @@ pub enum MemoryPool {
     DecodedRequest,
     /// The responses that the fetchers of a follower get from one leader.
     ReplicaFetches,
-    /// The page cache with the next records of one reader. With more, Linux would evict them before they are
-    /// read.
+    /// The page cache with the next records of all readers that are behind. Their responses may load as much
+    /// again. With more, Linux would evict records before they are sent.
     ReadAhead,
     /// Blocks of records from the bucket, unless `remote.storage.cache.bytes` is set.
     RemoteCache,

@@ -3,7 +3,7 @@
 //!
 //! A fetch loads one partition at a time, so the queue of the storage threads does not grow with its
 //! partitions. After [`DISK_WAIT_MAX`] it leaves out the partitions that need the disk, and responds. The
-//! next fetch of the connection begins with them.
+//! next fetch of the connection begins with them, and [`super::behind`] loads them meanwhile.
 
 use std::future::poll_fn;
 use std::pin::Pin;

@@ -40,7 +40,8 @@ pub enum Content {
     Records(Box<Records>),
     /// There are records, but the response has no room for them, or they are still in the bucket.
     LeftOut,
-    /// The records are not in memory, and the response has waited long enough for the disk.
+    /// The records are not in memory, and the response has waited long enough for the disk, or has loaded
+    /// as much as it may.
     Cold,
     /// The leader's throttle leaves out the records for this long.
     Throttled(Duration),

@@ -1,6 +1,7 @@
 //! One fetch from many partitions: it reads once, and waits for more records if there are too few (Kafka's
 //! `ReplicaManager.readFromLog` and `DelayedFetch`).
 
+mod behind;
 pub(super) mod cold;
 mod fetched;
 mod leader_throttle;
@@ -22,6 +23,8 @@ use ketcd_replication::replica_selector::ClientMetadata;
 use tokio::sync::futures::Notified;
 use tokio::time::{Instant, Sleep};
 
+use self::behind::ReadAheadBudget;
+pub use self::behind::ReadAheadShare;
 pub use self::cold::{DISK_WAIT_MAX, FetchRotation};
 pub use self::fetched::{Content, FetchError, Fetched, PartitionData, Records};
 pub use self::pace::FetchPace;
@@ -45,6 +48,7 @@ pub struct Fetches {
     pub sessions: FetchSessions,
     /// What this broker has sent of the partitions in `leader.replication.throttled.replicas`.
     pub(super) leader_throttle: SharedThrottle,
+    read_ahead: Arc<ReadAheadBudget>,
 }
 
 impl Fetches {
@@ -55,7 +59,9 @@ impl Fetches {
 
         let leader_throttle = SharedThrottle::default();
         leader_throttle.set_rate(cx.config.send_rate(&Dynamic::default()));
-        Arc::new(Self { cx, sessions, leader_throttle })
+
+        let read_ahead = ReadAheadBudget::new(MemoryPool::ReadAhead.of(keys.memory_limit_bytes));
+        Arc::new(Self { cx, sessions, leader_throttle, read_ahead })
     }
 }
 
@@ -84,6 +90,8 @@ pub struct FetchParams<'a> {
     pub pace: Option<&'a FetchPace>,
     /// Remembers the partition with which the next fetch on this connection begins.
     pub rotation: Option<&'a FetchRotation>,
+    /// The connection's share of the broker's read-ahead. Without it, nothing is read ahead.
+    pub read_ahead: Option<&'a ReadAheadShare>,
 }
 
 impl FetchParams<'_> {

@@ -12,9 +12,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::Offset;
-use ketcd_base::types::memory::MemoryPool;
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_log::{AbortedTransaction, FollowerFetch, Read, ReadOptions};
+use ketcd_log::{AbortedTransaction, FollowerFetch, Log, Read, ReadOptions};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_replication::fetch_waiter::{FetchWaiter, PartitionKey};
 use ketcd_replication::follower::{self, FetchPosition};
@@ -22,6 +21,7 @@ use ketcd_replication::replica_selector::{self, FollowerResponse};
 use ketcd_replication::{Partition, PartitionError, Role, Source};
 use tokio::time::Instant;
 
+use super::behind::{Backlog, DISK_READ_BYTES_MIN};
 use super::cold::{DiskWait, FetchRotation, rotated_places};
 use super::fetched::{Content, FetchError, Fetched, PartitionData, Records};
 use super::look_up::{check_read, topic_in, why_missing};
@@ -32,8 +32,6 @@ use crate::context::partitions::{Topic, TopicTable};
 /// How long a read waits at least for partitions whose role has not begun. Usually a role begins within
 /// milliseconds.
 const BEGINS_WITHIN_MIN: Duration = Duration::from_millis(100);
-/// How many fetches ahead of a reader records are loaded and checked.
-const FETCHES_AHEAD: usize = 8;
 
 /// The partitions that a read registers a [`FetchWaiter`] with.
 #[derive(Clone, Copy)]
@@ -62,15 +60,15 @@ pub(crate) struct Reader<'a> {
     ready_before_min: Option<Instant>,
     /// Otherwise each log is read, because that finds out whether its directory is offline.
     are_all_dirs_online: bool,
-    /// The number of partitions, which share the memory for reading ahead.
-    partitions: usize,
+    /// It exists only if the reader is behind, which most readers are not.
+    backlog: Option<Box<Backlog>>,
     /// The size of the records so far.
     total_bytes: usize,
     committed_wait: DiskWait,
     /// Producers wait for uncommitted records, so these do not queue behind the partitions that a follower
     /// copies.
     uncommitted_wait: DiskWait,
-    /// Whether a partition was left out as [`Content::Cold`].
+    /// Whether a partition was left out whose records are not in memory.
     has_cold: bool,
 }
 
@@ -83,7 +81,7 @@ impl<'a> Reader<'a> {
             ready_before,
             are_all_dirs_online,
             ready_before_min: None,
-            partitions: 1,
+            backlog: params.read_ahead.and_then(|share| share.backlog_if_behind(&fetches.cx.clock)),
             total_bytes: 0,
             committed_wait: DiskWait::default(),
             uncommitted_wait: DiskWait::default(),
@@ -94,14 +92,13 @@ impl<'a> Reader<'a> {
     /// Reads the partitions that are outdated. Returns the size of their records.
     pub(super) async fn read_all(mut self, fetched: &mut [Fetched], watching: Watching<'_>) -> usize {
         let topics = self.fetches.cx.partitions.table();
-        self.partitions = fetched.len().max(1);
 
         if let Some(first) = self.params.rotation.and_then(FetchRotation::take_first) {
             // This case is rare. Without the box, its future would enlarge the future of every fetch.
             Box::pin(self.read_rotated(&topics, fetched, &first, watching)).await;
         } else {
             self.read_in_order(&topics, fetched, watching).await;
-            self.rotate(fetched.iter());
+            self.prepare_next_fetch(fetched.iter());
         }
         self.total_bytes
     }
@@ -120,11 +117,16 @@ impl<'a> Reader<'a> {
             }
         }
 
-        self.rotate(places.iter().filter_map(|place| fetched.get(*place)));
+        self.prepare_next_fetch(places.iter().filter_map(|place| fetched.get(*place)));
     }
 
-    /// Lets the next fetch begin where this one has stopped waiting for the disk, if it has.
-    fn rotate<'f>(&self, in_order_of_reads: impl Iterator<Item = &'f Fetched>) {
+    /// Reads ahead for the next fetch, and lets it begin with the partitions that this one has left on the
+    /// disk.
+    fn prepare_next_fetch<'f>(&mut self, in_order_of_reads: impl Iterator<Item = &'f Fetched>) {
+        if let Some(backlog) = self.backlog.take() {
+            self.has_cold |= backlog.read_ahead(&self.fetches.cx.clock);
+        }
+
         if self.has_cold
             && let Some(rotation) = self.params.rotation
         {
@@ -347,10 +349,20 @@ impl<'a> Reader<'a> {
         source: Source,
     ) -> Result<Content, FetchError> {
         let copy = self.note_copy(partition, from, asked.clean_end);
-        let without_records = if from < end { Content::LeftOut } else { Content::Nothing };
+        let resume = asked.cursor.filter(|resume| resume.topic_id == partition.topic_id());
+        let log = partition.log();
+        let is_committed = from < log.high_watermark();
+        let mut options = ReadOptions {
+            max_bytes: usize::try_from(asked.max_bytes).unwrap_or(0),
+            min_one_batch: self.total_bytes == 0,
+            end,
+            cursor: resume.map(|resume| resume.cursor),
+        };
+        let wanted = options;
+
         let remaining = self.params.max_bytes.saturating_sub(self.total_bytes);
         if self.total_bytes > 0 && remaining == 0 {
-            return Ok(without_records);
+            return Ok(self.leave_out(log, from, &wanted));
         }
         if let Some(follower) = self.params.follower
             && let Some(time) = self.fetches.throttled_for(partition, follower)
@@ -358,22 +370,22 @@ impl<'a> Reader<'a> {
             return Ok(Content::Throttled(time));
         }
 
-        let resume = asked.cursor.filter(|resume| resume.topic_id == partition.topic_id());
-        let options = ReadOptions {
-            max_bytes: usize::try_from(asked.max_bytes).unwrap_or(0).min(remaining),
-            min_one_batch: self.total_bytes == 0,
-            end,
-            cursor: resume.map(|resume| resume.cursor),
-        };
-
-        let log = partition.log();
-        let wait =
-            if from < log.high_watermark() { &mut self.committed_wait } else { &mut self.uncommitted_wait };
-        if wait.is_over() && log.read_needs_disk(from, &options) {
-            self.has_cold = true;
-            return Ok(Content::Cold);
+        options.max_bytes = options.max_bytes.min(remaining);
+        if is_committed && self.backlog.is_none() && is_large_disk_read(log, from, &options) {
+            // ORDER: before the read. Hundreds of readers may begin at once, and each needs its limit.
+            self.begin_backlog();
+        }
+        if let Some(room) = self.disk_room(is_committed)
+            && (room == 0 || room < options.max_bytes)
+            && log.read_needs_disk(from, &options)
+        {
+            if room == 0 {
+                return Ok(self.leave_on_disk(log, from, &wanted));
+            }
+            options.max_bytes = room;
         }
 
+        let wait = if is_committed { &mut self.committed_wait } else { &mut self.uncommitted_wait };
         let (read, aborted) = if self.params.follower.is_some() {
             let read = pin!(log.read(from, options).into_future());
             (wait.measure(read).await.map_err(PartitionError::from)?, Vec::new())
@@ -381,24 +393,80 @@ impl<'a> Reader<'a> {
             let read = pin!(read_with_aborted(partition, from, options, self.params.read_committed));
             wait.measure(read).await?
         };
+        if is_committed {
+            self.note_read(log, &read, &wanted);
+        }
         if read.size_bytes == 0 {
-            return Ok(without_records);
+            // The first batch does not fit. If the reader's share is the reason, only the rotation gives this
+            // partition its turn.
+            let is_cold = self.total_bytes > 0 && options.max_bytes < wanted.max_bytes.min(remaining);
+            return Ok(if is_cold {
+                self.leave_on_disk(log, from, &wanted)
+            } else {
+                self.leave_out(log, from, &wanted)
+            });
         }
 
         self.total_bytes += read.size_bytes;
         let is_from_follower = source != Source::Leader;
-        let records = Box::new(Records {
-            partition: Arc::clone(partition),
-            read,
-            aborted,
-            end,
-            is_from_follower,
-            copy,
-        });
-        if records.is_cut() {
-            self.read_ahead(&records);
+        let partition = Arc::clone(partition);
+        Ok(Content::Records(Box::new(Records { partition, read, aborted, end, is_from_follower, copy })))
+    }
+
+    /// How many more bytes the response may load from the disk, if there is a limit. Producers wait for
+    /// uncommitted records, so the share of a follower that is behind does not limit those.
+    #[inline]
+    fn disk_room(&self, is_committed: bool) -> Option<usize> {
+        let wait = if is_committed { &self.committed_wait } else { &self.uncommitted_wait };
+        if wait.is_over() {
+            return Some(0);
         }
-        Ok(Content::Records(records))
+        self.backlog.as_ref().filter(|_| is_committed).map(|backlog| backlog.disk_room())
+    }
+
+    /// Leaves the records of a partition to a later fetch. `wanted` has the limits that the client has set.
+    fn leave_out(&mut self, log: &Arc<Log>, from: Offset, wanted: &ReadOptions) -> Content {
+        if from >= wanted.end {
+            return Content::Nothing;
+        }
+
+        if let Some(backlog) = &mut self.backlog
+            && from < log.high_watermark()
+        {
+            backlog.note_left_out(log, from, wanted);
+        }
+        Content::LeftOut
+    }
+
+    /// Leaves out a partition whose records are not in memory, and lets the next fetch begin with it.
+    #[cold]
+    fn leave_on_disk(&mut self, log: &Arc<Log>, from: Offset, wanted: &ReadOptions) -> Content {
+        self.has_cold = true;
+        self.begin_backlog();
+        self.leave_out(log, from, wanted);
+        Content::Cold
+    }
+
+    /// Counts a read of committed records against the reader's share, if the reader is behind.
+    #[inline]
+    fn note_read(&mut self, log: &Arc<Log>, read: &Read, wanted: &ReadOptions) {
+        let next = read.cursor.filter(|next| read.size_bytes > 0 && next.offset() < wanted.end);
+        let behind_at = next.filter(|next| log.is_behind(*next));
+        if behind_at.is_some() {
+            self.begin_backlog();
+        }
+
+        if let Some(backlog) = &mut self.backlog {
+            backlog.note_read(log, read, behind_at, wanted);
+        }
+    }
+
+    /// Counts the reader among those that are behind, unless it already is.
+    fn begin_backlog(&mut self) {
+        if self.backlog.is_none() {
+            let Fetches { read_ahead: budget, cx, .. } = self.fetches;
+            self.backlog = self.params.read_ahead.map(|share| share.join(budget, &cx.clock));
+        }
     }
 
     /// Tells the log how far a follower is that lacks committed records (rule F9).
@@ -413,17 +481,13 @@ impl<'a> Reader<'a> {
         partition.log().note_fetch(fetch);
         Some(fetch)
     }
+}
 
-    /// Prepares the next fetches of a reader that is behind, with its part of the page cache.
-    fn read_ahead(&self, Records { partition, read, end, .. }: &Records) {
-        let memory = MemoryPool::ReadAhead.of(self.fetches.cx.broker_config().memory_limit_bytes);
-        let bytes = read.size_bytes.saturating_mul(FETCHES_AHEAD).min(memory / self.partitions);
-        if let Some(cursor) = read.cursor
-            && bytes >= read.size_bytes
-        {
-            partition.log().read_ahead(cursor, *end, bytes);
-        }
-    }
+/// Whether a read would load more than the smallest share allows. Readers at the end of a log pay only for
+/// the guess.
+#[inline]
+fn is_large_disk_read(log: &Log, from: Offset, options: &ReadOptions) -> bool {
+    log.may_have_bytes_after(from, DISK_READ_BYTES_MIN) && log.read_needs_disk(from, options)
 }
 
 /// Checks that a follower may serve a consumer at this offset.

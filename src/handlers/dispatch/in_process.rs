@@ -9,7 +9,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::stream;
 use ketcd_broker::Broker;
-use ketcd_broker::fetch::{FetchPace, FetchRotation};
+use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_security::sasl::login::Login;
@@ -64,6 +64,7 @@ fn connection(broker: &Broker, login: Login, address: IpAddr) -> Connection {
         share_sessions: ShareConnection::default(),
         fetch_pace: FetchPace::default(),
         fetch_rotation: FetchRotation::default(),
+        read_ahead: ReadAheadShare::default(),
         is_librdkafka: false.into(),
         awaits_memory: false.into(),
         is_of_broker: false.into(),

@@ -8,7 +8,7 @@ use std::time::Duration;
 use bytes::Bytes;
 use ketcd_base::sys::FilesOfSlices;
 use ketcd_base::types::MaybeFuture;
-use ketcd_broker::fetch::{FetchPace, FetchRotation};
+use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_security::sasl::login::Login;
 use smallvec::SmallVec;
@@ -28,6 +28,7 @@ pub struct Connection {
     pub share_sessions: ShareConnection,
     pub fetch_pace: FetchPace,
     pub fetch_rotation: FetchRotation,
+    pub read_ahead: ReadAheadShare,
     /// Its ApiVersions request has named that library, or one of its bindings.
     pub is_librdkafka: AtomicBool,
     /// Its latest request waits for memory, and has not reached its handler. The server starts no later

@@ -20,7 +20,7 @@ pub(super) mod list;
 pub(super) mod listing;
 pub(super) mod raw_batches;
 pub(super) mod scan;
-mod search;
+pub(super) mod search;
 mod verified_ranges;
 
 use std::ops::Range;
@@ -140,6 +140,16 @@ pub(super) enum BlockingIo {
     Failed(ReadError),
 }
 
+impl BlockingIo {
+    /// If pages are needed, asks also for the pages after them up to the position `end`, or up to the end of
+    /// the segment if that is earlier.
+    pub fn with_pages_until(self, end: u32) -> Self {
+        let Self::Pages(segment, range) = self else { return self };
+        let end = end.min(segment.size_bytes()).max(range.end);
+        Self::Pages(segment, range.start..end)
+    }
+}
+
 impl Segment {
     /// Creates an active segment whose appends continue after the batches that a scan has `found`.
     pub fn active(file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Self {
@@ -241,18 +251,20 @@ impl Segment {
         self.largest_timestamp.store(timestamp, Ordering::Relaxed);
     }
 
-    /// Whether a read of the positions in `range` needs no read-ahead: either the reader follows the appends
-    /// closely, or the batches are checked, in memory and open for `sendfile`. Only the last page of the
-    /// range is probed. A range that continues in the next segment is not ready.
-    pub fn is_ready(&self, range: Range<u32>) -> bool {
-        let end = range.end.min(self.size_bytes());
+    /// Returns how many bytes at the start of `range` need no read-ahead, because they are checked and in
+    /// memory. Only their last page is probed. Positions after the end of the log count as ready, but
+    /// positions that stand for the next segment do not.
+    pub fn ready_bytes(&self, range: Range<u32>) -> usize {
+        let size = self.size_bytes();
+        let end = range.end.min(size);
+        let end = self.unchecked(range.start..end).map_or(end, |unchecked| unchecked.start);
         let last_byte = end.saturating_sub(1) as usize..end as usize;
+        if !self.map.load().as_deref().is_some_and(|map| map.is_resident(last_byte)) {
+            return 0;
+        }
+
         let is_active = self.is_active.load(Ordering::Relaxed) && self.file.lock().is_some();
-        self.is_near_end(range.start)
-            || ((is_active || end == range.end)
-                && self.sendable_file().is_some()
-                && self.unchecked(range.start..end).is_none()
-                && self.map.load().as_deref().is_some_and(|map| map.is_resident(last_byte)))
+        if is_active && end == size { range.len() } else { (range.start..end).len() }
     }
 
     /// Returns the open `.log` file, or `None` once the segment is sealed and synced.

@@ -21,7 +21,11 @@ use crate::format::index::IndexEntry;
 use crate::format::offset;
 
 #[allow(clippy::cast_possible_truncation)] // It is 61.
-const HEADER_BYTES: u32 = BATCH_HEADER_BYTES as u32;
+pub(crate) const HEADER_BYTES: u32 = BATCH_HEADER_BYTES as u32;
+/// A walk that needs the disk asks for up to this many more bytes for each batch that it has passed.
+const WALK_BYTES_PER_BATCH: u32 = 64 << 10;
+/// The most that a walk asks for at a time.
+const WALK_BYTES_MAX: u32 = 4 << 20;
 
 impl Segment {
     /// Returns the position of the batch or the hole that contains `offset`. If compaction has removed that
@@ -60,14 +64,25 @@ impl Segment {
 
     /// Returns the position of the first batch from `position` on whose last offset is at least `offset`, or
     /// the end of the segment.
-    fn walk(self: &Arc<Self>, map: &Map, mut position: u32, offset: i64) -> Result<u32, BlockingIo> {
+    fn walk(self: &Arc<Self>, map: &Map, start: u32, offset: i64) -> Result<u32, BlockingIo> {
         let end_position = self.size_bytes();
+        let mut position = start;
+        let mut batches: u32 = 0;
+
         while position < end_position {
-            let header = self.header_at(map, position, end_position)?;
+            // Where the index is sparse, one disk read for each header would take too long. So the reads grow
+            // with the walk. The step from an index entry to the next batch is usual, and adds nothing.
+            let header = self.header_at(map, position, end_position).map_err(|need| {
+                let for_batches = batches.saturating_sub(1).saturating_mul(WALK_BYTES_PER_BATCH);
+                let more = for_batches.min(position - start).min(WALK_BYTES_MAX);
+                need.with_pages_until(position.saturating_add(more))
+            })?;
             if header.last_offset() >= offset {
                 return Ok(position);
             }
+
             position = next_position(position, &header);
+            batches += 1;
         }
         Ok(end_position)
     }
@@ -110,19 +125,23 @@ impl Segment {
         }
     }
 
+    /// Returns the position of the last batch at or before the position `limit` that the index has, or `from`
+    /// if that is later.
+    pub fn indexed_before(self: &Arc<Self>, from: u32, limit: u32) -> Result<u32, BlockingIo> {
+        let floor = self.floor_in(&self.indexes.offsets, |entry| entry.position <= limit)?;
+        Ok(floor.map_or(0, |entry| entry.position).max(from))
+    }
+
     /// Returns the last batch boundary at or before the position `limit`, and the offset at that boundary if
-    /// the search has read a header. The search begins no earlier than `from`, which must be a batch
-    /// boundary.
+    /// the search has read a header. The search begins at `position`, which must be a batch boundary: see
+    /// [`Segment::indexed_before`].
     pub fn boundary_before(
         self: &Arc<Self>,
         map: &Map,
-        from: u32,
+        mut position: u32,
         limit: u32,
     ) -> Result<(u32, Option<i64>), BlockingIo> {
         let (_, end_position) = self.tail();
-        let floor = self.floor_in(&self.indexes.offsets, |entry| entry.position <= limit)?;
-
-        let mut position = floor.map_or(0, |entry| entry.position).max(from);
         let mut next_offset = None;
         while position < end_position {
             let header = self.header_at(map, position, end_position)?;

@@ -77,6 +77,11 @@ impl Map {
         pages::populate(self.part(range))
     }
 
+    /// See [`pages::populate_exactly`].
+    pub fn populate_exactly(&self, range: Range<usize>) -> io::Result<()> {
+        pages::populate_exactly(self.part(range))
+    }
+
     /// See [`pages::expect_random_reads`].
     pub fn expect_random_reads(&self) {
         pages::expect_random_reads(&self.bytes);

@@ -15,6 +15,9 @@ const PROBE_BYTES: usize = 4 << 20;
 const PAGE_BYTES_MIN: usize = 4096;
 /// Every pipe takes this much without a reader.
 const PIPE_BYTES_MIN: usize = 512;
+/// Linux cuts a request to load pages to the size of the device's largest read. Large steps give it large
+/// reads, and the small steps then load whatever it has cut off.
+const LOAD_STEPS_BYTES: [usize; 2] = [2 << 20, 128 << 10];
 
 /// Whether all pages of `bytes` are in memory, so that touching them does not wait for a disk. Costs about 1
 /// us per 64 pages.
@@ -31,12 +34,47 @@ pub fn are_resident(bytes: &[u8]) -> bool {
 }
 
 /// Reads all pages of `bytes` into memory. Waits for the disk.
+///
+/// Linux also reads the pages after them, up to twice the `read_ahead_kb` of the device.
 pub fn populate(bytes: &[u8]) -> io::Result<()> {
     may_block("populate");
-    // The call below counts as a use of each page, and Linux keeps pages with two uses longer than others.
+    // Mapping a page counts as a use, and Linux keeps pages with two uses longer than others.
     if are_resident(bytes) {
         return Ok(());
     }
+    map_pages(bytes)
+}
+
+/// Reads the pages of `bytes` into memory, and no others. Waits for the disk.
+///
+/// This takes more CPU time than [`populate`] on a file system that can keep groups of pages (folios),
+/// because Linux forms those only in its own read-ahead.
+pub fn populate_exactly(bytes: &[u8]) -> io::Result<()> {
+    may_block("populate");
+    if are_resident(bytes) {
+        return Ok(());
+    }
+
+    // Linux begins to read ahead only at a page that nobody has asked for yet. After a failure here it does.
+    for step in LOAD_STEPS_BYTES.into_iter().flat_map(|step_bytes| bytes.chunks(step_bytes)) {
+        let _ = advise(step, libc::MADV_WILLNEED);
+    }
+    map_pages(bytes)?;
+
+    // Sending the pages would be their second use. Linux would keep them, and evict unsent pages instead.
+    deactivate(bytes);
+    Ok(())
+}
+
+/// Runs `work`, and also returns how many bytes it has made this thread read from a disk. A page that another
+/// thread was already loading does not count. The count is 0 on a system that does not keep it.
+pub fn count_disk_reads<T>(work: impl FnOnce() -> T) -> (T, usize) {
+    let before = os::bytes_read_by_thread();
+    let result = work();
+    (result, os::bytes_read_by_thread().saturating_sub(before))
+}
+
+fn map_pages(bytes: &[u8]) -> io::Result<()> {
     if let Some(advice) = os::MADV_POPULATE_READ {
         match advise(bytes, advice) {
             // Linux before 5.14 does not know it.

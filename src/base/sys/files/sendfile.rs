@@ -28,7 +28,10 @@ static OPEN: AtomicU64 = AtomicU64::new(0);
 
 /// A file that is open only to be sent.
 #[derive(Debug)]
-pub struct SendableFile(File);
+pub struct SendableFile {
+    file: File,
+    device_read_ahead_bytes: Option<usize>,
+}
 
 impl SendableFile {
     /// `None` if too many are open, or it cannot be opened.
@@ -40,8 +43,19 @@ impl SendableFile {
         // A new access time would make a send wait for the journal of the file system. Only the file's owner
         // may ask for this.
         let file = OpenOptions::new().read(true).custom_flags(os::O_NOATIME).open(path).ok()?;
+        // A page may be evicted just before it is sent. That must not start the kernel's read-ahead, which
+        // would go on for as long as the reader does.
+        os::expect_random_reads(&file);
+
         OPEN.fetch_add(1, Ordering::Relaxed);
-        Some(Self(file))
+        Some(Self { device_read_ahead_bytes: os::device_read_ahead_bytes(&file), file })
+    }
+
+    /// The most that [`Map::populate`] reads of this file beyond the bytes that it is asked for. `None` if
+    /// that is unknown, or if the kernel does not read ahead and so would read each page alone.
+    pub fn kernel_read_ahead_bytes(&self) -> Option<usize> {
+        // Linux begins to read its next piece as soon as the reader reaches the one before it.
+        self.device_read_ahead_bytes.filter(|bytes| *bytes > 0)?.checked_mul(2)
     }
 }
 
@@ -64,7 +78,7 @@ impl MappedFile {
     /// Errors: [`io::ErrorKind::Unsupported`] if the file system cannot do that; otherwise as a write.
     pub fn send(&self, slice: &[u8], socket: impl AsFd) -> io::Result<usize> {
         let start = self.map.position_of(slice).ok_or(io::ErrorKind::Unsupported)?;
-        let sent = match os::send_file(socket, &self.file.0, start as u64, slice.len()) {
+        let sent = match os::send_file(socket, &self.file.file, start as u64, slice.len()) {
             Err(rustix::io::Errno::INVAL) => return Err(io::ErrorKind::Unsupported.into()),
             sent => sent?,
         };

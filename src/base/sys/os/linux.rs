@@ -58,6 +58,35 @@ pub fn send_file(
     rustix::fs::sendfile(socket, file, Some(&mut position), length)
 }
 
+/// Makes a read of this open file load only the pages that it needs. A failure has no effect.
+pub fn expect_random_reads(file: &File) {
+    let _ = rustix::fs::fadvise(file, 0, None, rustix::fs::Advice::Random);
+}
+
+/// The bytes that this thread has asked disks for since it began.
+pub fn bytes_read_by_thread() -> usize {
+    const BLOCK_BYTES: usize = 512;
+
+    // SAFETY: `rusage` consists of integers, so zeros are a valid value. The call writes only into it.
+    let usage = unsafe {
+        let mut usage: libc::rusage = std::mem::zeroed();
+        libc::getrusage(libc::RUSAGE_THREAD, &raw mut usage);
+        usage
+    };
+    usize::try_from(usage.ru_inblock).unwrap_or(0).saturating_mul(BLOCK_BYTES)
+}
+
+/// The `read_ahead_kb` of the device that has this file, in bytes. `None` if sysfs does not name that device.
+pub fn device_read_ahead_bytes(file: &File) -> Option<usize> {
+    let device = rustix::fs::fstat(file).ok()?.st_dev;
+    let device = format!("{}:{}", rustix::fs::major(device), rustix::fs::minor(device));
+    // A partition has the setting of its disk.
+    let folders = [format!("/sys/class/bdi/{device}"), format!("/sys/dev/block/{device}/../bdi")];
+
+    let read = |folder: &String| std::fs::read_to_string(format!("{folder}/read_ahead_kb")).ok();
+    folders.iter().find_map(read)?.trim().parse::<usize>().ok()?.checked_mul(1024)
+}
+
 /// Returns the flags for a send. With `has_more`, the bytes may share a packet with the bytes of the next
 /// send.
 pub const fn send_flags(has_more: bool) -> libc::c_int {

@@ -53,6 +53,16 @@ fn fsync_entries(directory: &Path) -> io::Result<()> {
     Ok(())
 }
 
+pub const fn expect_random_reads(_file: &File) {}
+
+pub const fn bytes_read_by_thread() -> usize {
+    0
+}
+
+pub const fn device_read_ahead_bytes(_file: &File) -> Option<usize> {
+    None
+}
+
 pub fn send_file(socket: impl AsFd, file: &File, position: u64, length: usize) -> rustix::io::Result<usize> {
     let mut buffer = Vec::with_capacity(length.min(SEND_BYTES_MAX));
     rustix::io::pread(file, rustix::buffer::spare_capacity(&mut buffer), position)?;

@@ -16,19 +16,20 @@
 //! For a reader that is behind, `ahead.rs` loads and checks the next records in advance, and
 //! [`Log::may_send_from_file`] decides whether they are sent with `sendfile`.
 
-mod ahead;
+pub(crate) mod ahead;
 pub(crate) mod by_timestamp;
 mod missing_aborts;
 pub(super) mod read_committed;
 mod segment_files;
 mod uncommitted;
 
-use std::io::ErrorKind;
+use std::io::{self, ErrorKind};
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
+use ketcd_base::sys::files::pages::count_disk_reads;
 use ketcd_base::sys::{FilesOfSlices, Map, MappedFile};
 use ketcd_base::types::{MaybeFuture, Offset};
 use smallvec::SmallVec;
@@ -39,6 +40,7 @@ use crate::background::io_threads::Work;
 use crate::error::{ReadError, Unusable};
 use crate::format::offset;
 use crate::segment::scan::next_position;
+use crate::segment::search::HEADER_BYTES;
 use crate::segment::{BlockingIo, Segment};
 
 /// The maximum number of attempts of a read that must first open segments, load pages or check batches.
@@ -105,7 +107,12 @@ pub struct Read {
     /// Where the next read begins. This is `None` if the next offset is unknown, or if nothing was read and
     /// the caller passed no cursor.
     pub cursor: Option<ReadCursor>,
+    /// The bytes that this read has loaded from the disk, including pages of the index.
+    pub disk_bytes: usize,
 }
+
+/// How a storage thread loads pages that a read needs: [`Map::populate`] or [`Map::populate_exactly`].
+type Populate = fn(&Map, Range<usize>) -> io::Result<()>;
 
 impl Log {
     /// Reads batches, beginning with the batch that contains `from`. That batch may have records before
@@ -118,7 +125,8 @@ impl Log {
     ///
     /// A read copies no records. With a cursor, it does not search for its first batch. Without a cursor, it
     /// makes two binary searches and scans about `index.interval.bytes`. A storage thread first loads the
-    /// pages that are not in memory.
+    /// pages that are not in memory, and no others: with many readers, whatever the kernel read ahead would
+    /// be evicted before its turn.
     pub fn read(
         self: &Arc<Self>,
         from: Offset,
@@ -136,7 +144,11 @@ impl Log {
         match attempt(self) {
             Ok(read) => MaybeFuture::Ready(Ok(read)),
             Err(BlockingIo::Failed(error)) => MaybeFuture::Ready(Err(error)),
-            Err(_) => self.when_open(Work::Read, move |log| log.retry(|| attempt(log))),
+            Err(_) => self.when_open(Work::Read, move |log| {
+                let (read, disk_bytes) =
+                    count_disk_reads(|| log.retry_read(Map::populate_exactly, || attempt(log)));
+                Ok(Read { disk_bytes, ..read? })
+            }),
         }
     }
 
@@ -156,15 +168,24 @@ impl Log {
 
     /// Calls `step` until it succeeds, and provides what it asks for between the calls. Gives up with an I/O
     /// error after [`ATTEMPTS`] calls. Waits for the disk.
-    pub(crate) fn retry<T>(&self, mut step: impl FnMut() -> Result<T, BlockingIo>) -> Result<T, ReadError> {
-        for _ in 0..ATTEMPTS {
-            match step() {
-                Ok(value) => return Ok(value),
-                Err(need) => self.provide(need)?,
+    pub(crate) fn retry<T>(&self, step: impl FnMut() -> Result<T, BlockingIo>) -> Result<T, ReadError> {
+        retry_with(step, |need| self.provide(need))
+    }
+
+    /// Like [`Log::retry`], for an `attempt` to read batches, whose pages are loaded with `populate`.
+    fn retry_read(
+        &self,
+        populate: Populate,
+        attempt: impl Fn() -> Result<Read, BlockingIo>,
+    ) -> Result<Read, ReadError> {
+        retry_with(attempt, |need| match need {
+            BlockingIo::Pages(segment, range) => {
+                // The check of the last batch needs the header after it.
+                let end = range.end.saturating_add(HEADER_BYTES).min(segment.size_bytes()).max(range.end);
+                self.load_pages(&segment, range.start..end, populate)
             }
-        }
-        // The system evicts pages as fast as they are loaded.
-        Err(ReadError::Unusable(Unusable::Io(Arc::new(ErrorKind::OutOfMemory.into()))))
+            need => self.provide(need),
+        })
     }
 
     /// Does the I/O that a read needs before its next attempt. Waits for the disk.
@@ -181,15 +202,23 @@ impl Log {
                 Err(ReadError::Damaged { .. }) => Ok(()),
                 checked => checked,
             },
-            BlockingIo::Pages(segment, range) => {
-                let Some(map) = self.map_again(&segment, range.end)? else { return Ok(()) };
-                segment.forget_checks_if_evicted(&map, range.clone());
-                let log_dir = self.log_dir();
-                let _call = log_dir.volume.pending().begin("read");
-                map.populate(range.start as usize..range.end as usize)
-                    .map_err(|error| self.read_failed(&segment, error))
-            }
+            BlockingIo::Pages(segment, range) => self.load_pages(&segment, range, Map::populate),
         }
+    }
+
+    fn load_pages(
+        &self,
+        segment: &Arc<Segment>,
+        range: Range<u32>,
+        populate: Populate,
+    ) -> Result<(), ReadError> {
+        let Some(map) = self.map_again(segment, range.end)? else { return Ok(()) };
+        segment.forget_checks_if_evicted(&map, range.clone());
+
+        let log_dir = self.log_dir();
+        let _call = log_dir.volume.pending().begin("read");
+        populate(&map, range.start as usize..range.end as usize)
+            .map_err(|error| self.read_failed(segment, error))
     }
 
     /// Returns a map of at least `length` bytes of a segment, and opens the segment again if housekeeping has
@@ -295,27 +324,24 @@ impl Log {
 
         let left = options.max_bytes.saturating_sub(read.size_bytes);
         let limit = u32::try_from((position as usize).saturating_add(left)).unwrap_or(u32::MAX);
-        // Probe the whole range before the search for a batch boundary, which begins near the limit. Linux
-        // reads large pieces of a file only if its pages are used in order.
-        let probed = bound.min(limit);
-        segment.probe(&map, position..probed)?;
         let (mut cut, mut next_offset) = if bound <= limit {
+            segment.probe(&map, position..bound)?;
             (
                 bound.max(position),
                 (bound == end_position && hole.is_none()).then_some(end_offset).or(Some(end)),
             )
         } else {
-            segment.boundary_before(&map, position, limit)?
+            self.cut_before(segment, &map, position, limit)?
         };
 
         if cut == position && bound > position && read.size_bytes == 0 && options.min_one_batch {
             let header = segment.header_at(&map, position, end_position)?;
             cut = next_position(position, &header);
+            segment.probe(&map, position..cut)?;
             next_offset = Some(header.next_offset());
         }
 
         if cut > position {
-            segment.probe(&map, probed.max(position)..cut)?;
             if let Some(unchecked) = segment.unchecked(position..cut) {
                 return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
             }
@@ -352,6 +378,30 @@ impl Log {
         Ok(if wants_more { ReadOn::More } else { ReadOn::Done })
     }
 
+    /// Returns the last batch boundary between the positions `from` and `limit`, and the offset there if it
+    /// is known. All batches before that boundary are in memory.
+    ///
+    /// This does not ask for the batch that crosses `limit`. That batch may be large, and may be evicted
+    /// before the reader returns for it.
+    fn cut_before(
+        &self,
+        segment: &Arc<Segment>,
+        map: &Map,
+        from: u32,
+        limit: u32,
+    ) -> Result<(u32, Option<i64>), BlockingIo> {
+        // The boundary is normally within one interval of the index entry, so one disk read gets both the
+        // batches and the headers for the search.
+        let indexed = segment.indexed_before(from, limit)?;
+        let probed = indexed.saturating_add(self.config_ref().index_interval_bytes).min(limit);
+        segment.probe(map, from..probed)?;
+
+        let (cut, next_offset) =
+            segment.boundary_before(map, indexed, limit).map_err(|need| need.with_pages_until(limit))?;
+        segment.probe(map, probed..cut)?;
+        Ok((cut, next_offset))
+    }
+
     /// Whether the checked batches in `range`, which end at `next_offset`, are sent with `sendfile` instead
     /// of from the map.
     ///
@@ -368,6 +418,21 @@ impl Log {
             && !segment.is_near_end(range.start)
             && next_offset.is_some_and(|next| next <= committed)
     }
+}
+
+/// Calls `step` until it succeeds, and `provide` with what it asks for, at most [`ATTEMPTS`] times.
+fn retry_with<T>(
+    mut step: impl FnMut() -> Result<T, BlockingIo>,
+    provide: impl Fn(BlockingIo) -> Result<(), ReadError>,
+) -> Result<T, ReadError> {
+    for _ in 0..ATTEMPTS {
+        match step() {
+            Ok(value) => return Ok(value),
+            Err(need) => provide(need)?,
+        }
+    }
+    // The system evicts pages as fast as they are loaded.
+    Err(ReadError::Unusable(Unusable::Io(Arc::new(ErrorKind::OutOfMemory.into()))))
 }
 
 /// Whether the read continues in the next segment.
