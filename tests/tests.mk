@@ -234,10 +234,11 @@ record-release: build-needs
 	git rev-parse --short=8 $(COMMIT) >$(RELEASES)/$(VERSION)/commit
 	git show $(COMMIT):deploy/helm/ketcd/values.yaml >$(RELEASES)/$(VERSION)/values.yaml
 
-# Measure ketcd in 256 MiB, and Apache Kafka, with GIB=n (30) in $TMPDIR: write, read, kill, cold start, stop (needs root); BROKER=path chooses a program.
+# Measure ketcd and Apache Kafka, each in MEMORY_MIB=n (256), with GIB=n (30) in $TMPDIR: write, read, kill, cold start, stop (needs root); BROKER=path chooses a program.
 real-size: $(if $(BROKER),build-needs,dist)
 	@$(SETUP)/kafka.sh
-	KETCD_NO_SKIPS=1 KETCD_REAL_SIZE_GIB=$(or $(GIB),30) KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/dist/ketcd)) \
+	KETCD_NO_SKIPS=1 KETCD_REAL_SIZE_GIB=$(or $(GIB),30) KETCD_REAL_SIZE_MEMORY_MIB=$(or $(MEMORY_MIB),256) \
+	KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/dist/ketcd)) \
 	$(CARGO) test --locked --test manual -- --nocapture real_size::
 
 # --- Set-up

@@ -1,6 +1,6 @@
-//! ketcd with little memory, and then Apache Kafka, get many gigabytes on the real disk: `make real-size`.
-//! Each is filled, read, killed, started with a cold cache and stopped. The figures are printed, and fail
-//! nothing.
+//! ketcd and Apache Kafka, each with the same small memory limit, get many gigabytes on the real disk:
+//! `make real-size`. Each is filled, read from the disk, killed, started with a cold cache and stopped. The
+//! figures are printed, and fail nothing.
 
 use std::time::{Duration, Instant};
 
@@ -13,7 +13,13 @@ const TOPIC: &str = "large";
 const PARTITIONS: i32 = 60;
 /// Each batch has one such record, and so gets an entry in both indexes.
 const RECORD_BYTES: usize = 4096;
-const KETCD_MEMORY_BYTES: usize = 256 * MIB;
+/// Kafka's heap. The JVM needs about 110 MiB beside it, so more would leave no page cache in 256 MiB.
+const KAFKA_HEAP_EIGHTHS: usize = 3;
+
+struct Times {
+    cold_read: Duration,
+    start_after_kill: Duration,
+}
 
 #[test]
 fn brokers_with_many_gigabytes_serve_all_partitions_after_a_kill() {
@@ -23,19 +29,22 @@ fn brokers_with_many_gigabytes_serve_all_partitions_after_a_kill() {
     if !page_cache::can_evict() {
         return skip("the temporary folder is in memory: set TMPDIR to one on a disk");
     }
-    let Some(group) = ControlGroup::new(KETCD_MEMORY_BYTES) else {
+    let memory_mib: usize =
+        std::env::var("KETCD_REAL_SIZE_MEMORY_MIB").map_or(256, |mib| mib.parse().unwrap());
+    let [Some(ketcd_group), Some(kafka_group)] = [(); 2].map(|()| ControlGroup::new(memory_mib * MIB)) else {
         return skip("a memory limit needs root");
     };
     let gib: f64 = std::env::var("KETCD_REAL_SIZE_GIB").map_or(30.0, |gib| gib.parse().unwrap());
     let bytes = (gib * 1024.0) as usize * MIB;
 
-    println!("\nketcd, {gib} GiB");
-    let ketcd_time = block_on(measure_broker(group.limit(ketcd()), bytes));
-    println!("Apache Kafka, {gib} GiB");
-    let kafka_time = block_on(measure_broker(kafka(), bytes));
+    println!("\nketcd in {memory_mib} MiB, {gib} GiB");
+    let of_ketcd = block_on(measure_broker(ketcd_group.limit(ketcd()), bytes));
+    println!("Apache Kafka in {memory_mib} MiB, {gib} GiB");
+    let of_kafka = block_on(measure_broker(kafka_group.limit(kafka(memory_mib)), bytes));
     println!(
-        "After the kill, ketcd needs {} of Kafka's time.",
-        short(ketcd_time.div_duration_f64(kafka_time))
+        "ketcd needs {} of Kafka's time for the cold read, and {} for the start after the kill.",
+        short(of_ketcd.cold_read.div_duration_f64(of_kafka.cold_read)),
+        short(of_ketcd.start_after_kill.div_duration_f64(of_kafka.start_after_kill))
     );
 }
 
@@ -46,34 +55,40 @@ fn ketcd() -> Broker {
     broker
 }
 
-fn kafka() -> Broker {
+fn kafka(memory_mib: usize) -> Broker {
+    let heap_mib = memory_mib * KAFKA_HEAP_EIGHTHS / 8;
     let data = directory();
-    Broker::kafka(data.path(), &[]).owning(data)
+    Broker::kafka(data.path(), &["--heap", &heap_mib.to_string()]).owning(data)
 }
 
-/// Returns the time of the start after the kill. The data goes with the broker, so the disk needs room for
-/// only one.
-async fn measure_broker(mut broker: Broker, bytes: usize) -> Duration {
+/// The data goes with the broker, so the disk needs room for only one.
+async fn measure_broker(mut broker: Broker, bytes: usize) -> Times {
     broker.start();
     create_topic(&broker.bootstrap(), TOPIC, PARTITIONS, &[]).await;
     let mut topic = UniformTopic::open(&broker.bootstrap(), TOPIC, PARTITIONS, RECORD_BYTES).await;
 
     timed("write", topic.append_bytes(bytes / PARTITIONS as usize)).await;
     print_memory(&broker);
-    timed("read all", topic.read_from(0)).await;
+
+    // Otherwise the read would share the disk with the last writes.
+    page_cache::evict(broker.data());
+    let (disk_bytes, cpu_time) = (broker.read_bytes(), broker.cpu_time());
+    let cold_read = timed("cold read", topic.read_from(0)).await;
+    print_bytes("read from the disk", broker.read_bytes() - disk_bytes);
+    println!("    {:<20} {:>8} s", "CPU time", short((broker.cpu_time() - cpu_time).as_secs_f64()));
     print_memory(&broker);
 
     // A broker is usually killed at work, so each log gets a last change.
     topic.append(1).await;
     broker.kill();
     page_cache::evict(broker.data());
-    let start_time = timed("start after the kill", start_and_read_ends(&mut broker, &topic)).await;
+    let start_after_kill = timed("start after the kill", start_and_read_ends(&mut broker, &topic)).await;
     print_bytes("read from the disk", broker.read_bytes());
     print_memory(&broker);
 
     topic.append(1).await;
     timed("stop", async { broker.stop() }).await;
-    start_time
+    Times { cold_read, start_after_kill }
 }
 
 async fn start_and_read_ends(broker: &mut Broker, topic: &UniformTopic) {

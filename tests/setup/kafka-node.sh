@@ -3,11 +3,12 @@
 # KETCD_TEST_BROKER=tests/setup/kafka-node.sh the client tests run against Kafka, which checks the tests themselves.
 # `--kafka 3.9` starts that version. `--node N --controller PORT` starts node N of a cluster; node 1 is the controller, on that port.
 # `--quick-start` is for tests: Kafka starts with a fraction of the processor time, and is slower under load.
+# `--heap MIB` is for a small memory limit: Kafka gets this heap, and the collector and the buffers that need the least memory.
 # `--tiered` turns tiered storage on, with the folder DIR/remote as its store.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 
-port=9092 controller=9093 data='' settings='' peer=kafka node=1 is_quick=false is_tiered=false
+port=9092 controller=9093 data='' settings='' peer=kafka node=1 heap='' is_quick=false is_tiered=false
 while [ $# -gt 0 ]; do
     case $1 in
         --port) port=$2; shift 2 ;;
@@ -15,6 +16,7 @@ while [ $# -gt 0 ]; do
         --kafka) peer=kafka-$2; shift 2 ;;
         --node) node=$2; shift 2 ;;
         --controller) controller=$2; shift 2 ;;
+        --heap) heap=$2; shift 2 ;;
         --quick-start) is_quick=true; shift ;;
         --tiered) is_tiered=true; shift ;;
         --set) settings+=$2$'\n'; shift 2 ;;
@@ -26,8 +28,11 @@ done
 quick=("@$repository/tests/setup/java.options")
 [ ! -e "$peers/$peer/classes.jsa" ] || quick+=("-XX:SharedArchiveFile=$peers/$peer/classes.jsa")
 options=(-Xmx1G -server -XX:+UseG1GC)
+[ -z "$heap" ] || options=("-Xmx${heap}m" -server -XX:+UseSerialGC)
 if $is_quick; then
     options=("${quick[@]}")
+fi
+if $is_quick || [ -n "$heap" ]; then
     # The cleaner fills its buffer of 128 MB with zeros.
     settings=log.cleaner.dedupe.buffer.size=4194304$'\n'$settings
 fi
