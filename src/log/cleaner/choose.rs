@@ -19,7 +19,8 @@ pub struct SegmentInfo {
     pub size_bytes: u64,
     /// Largest timestamp; only used with `min.compaction.lag.ms`.
     pub largest_timestamp: Millis,
-    /// The time from which `max.compaction.lag.ms` counts, if the segment is dirty and the topic has that lag.
+    /// The time from which `max.compaction.lag.ms` counts, if the segment is dirty and the topic has that
+    /// lag.
     pub first_timestamp: Option<Millis>,
 }
 
@@ -32,6 +33,8 @@ pub struct LogInfo {
     pub stable_end: i64,
     /// The offset in `cleaner-offset-checkpoint`.
     pub checkpoint: Option<i64>,
+    /// When the first tombstone of the clean part expires. It is only used with `max.compaction.lag.ms`.
+    pub next_horizon: Millis,
     pub active_base: i64,
     pub active_bytes: u32,
     /// Whether a coordinator reads the whole log when it takes the partition over.
@@ -55,6 +58,12 @@ pub struct CleaningPlan {
     /// `max.compaction.lag.ms`, or cannot grow on a full disk.
     pub ignores_ratio: bool,
     pub is_disk_full: bool,
+    /// A tombstone has been expired for `max.compaction.lag.ms`, so the log is cleaned even without a dirty
+    /// part. The key of a tombstone may itself be the data that must be erased.
+    pub has_overdue_tombstones: bool,
+    /// Records have exceeded `max.compaction.lag.ms`, but cannot be cleaned before a transaction ends or the
+    /// high watermark moves.
+    pub is_blocked: bool,
     /// The active segment should be rolled now, so that its records can be cleaned.
     pub rolls: bool,
     /// The log should not wait for other logs: it has exceeded `max.compaction.lag.ms`, or is replayed.
@@ -78,7 +87,9 @@ impl LogInfo {
     pub fn may_be_due(&self, config: &TopicConfig) -> bool {
         let first_dirty = self.first_dirty();
         let may_roll = config.max_compaction_lag_ms < Millis::MAX || self.has_large_active_segment();
-        self.active_base.min(self.stable_end) > first_dirty || (self.log_end > first_dirty && may_roll)
+        self.next_horizon < Millis::MAX
+            || self.active_base.min(self.stable_end) > first_dirty
+            || (self.log_end > first_dirty && may_roll)
     }
 
     /// Whether the active segment is rolled for its size. On a full disk, it may be what has filled the disk,
@@ -118,11 +129,16 @@ impl CleaningPlan {
             _ => active_base,
         };
 
-        let deadline = |segment: &SegmentInfo| {
-            segment.first_timestamp.map(|first| first.saturating_add(config.max_compaction_lag_ms.max(0)))
-        };
-        let deadlines = [dirty.iter().filter_map(deadline).min(), segments.last().and_then(deadline)];
-        let [is_overdue, is_active_overdue] = deadlines.map(|at| at.is_some_and(|at| at < now));
+        let first_timestamp = |segment: &SegmentInfo| segment.first_timestamp;
+        let deadlines = [
+            dirty.iter().filter_map(first_timestamp).min(),
+            segments.last().and_then(first_timestamp),
+            Some(info.next_horizon),
+        ]
+        .map(|since| since.map(|since| since.saturating_add(config.max_compaction_lag_ms.max(0))));
+        let [has_overdue_records, is_active_overdue, has_overdue_tombstones] =
+            deadlines.map(|at| at.is_some_and(|at| at < now));
+        let is_overdue = has_overdue_records || has_overdue_tombstones;
         let holds_until =
             deadlines.into_iter().flatten().filter(|at| *at >= now).fold(holds_until, Millis::min);
 
@@ -140,6 +156,8 @@ impl CleaningPlan {
             cleanable_bytes: sum(cleanable),
             ignores_ratio: is_overdue || is_disk_full,
             is_disk_full,
+            has_overdue_tombstones,
+            is_blocked: has_overdue_records && cleanable.is_empty() && stable_end < active_base,
             rolls: is_active_overdue || info.has_large_active_segment(),
             is_urgent: is_overdue || is_active_overdue || info.is_replayed,
             holds_until,
@@ -155,7 +173,8 @@ impl CleaningPlan {
 
     /// Whether the sealed segments should be cleaned now.
     pub fn should_clean(&self, config: &TopicConfig) -> bool {
-        self.cleanable_bytes > 0 && (self.ignores_ratio || self.ratio() > config.min_cleanable_dirty_ratio)
+        let is_dirty_enough = self.ignores_ratio || self.ratio() > config.min_cleanable_dirty_ratio;
+        self.has_overdue_tombstones || (self.cleanable_bytes > 0 && is_dirty_enough)
     }
 }
 
@@ -189,6 +208,7 @@ mod tests {
             log_end: 45,
             stable_end,
             checkpoint,
+            next_horizon: Millis::MAX,
             active_base: 40,
             active_bytes: 100,
             is_replayed: false,

@@ -59,10 +59,10 @@ pub struct Control {
     pub config: ArcSwap<CleanerConfig>,
     pub stop: Stop,
     pub obstacles: Obstacles,
+    pub planner: Planner,
     pub schedule: Mutex<Schedule>,
     logs: Arc<LogTable>,
     clock: Clock,
-    planner: Planner,
     throttle: Mutex<Throttle>,
     /// When the next survey is due, on [`Clock::elapsed`].
     next_survey: Mutex<Duration>,
@@ -280,7 +280,9 @@ impl Control {
             }
         }
         let Some(plan) = plan.filter(|plan| plan.should_clean(&log.config_ref())) else {
-            job.outcome = Outcome::CaughtUp;
+            if !plan.is_some_and(|plan| plan.is_blocked) {
+                job.outcome = Outcome::CaughtUp;
+            }
             return Ok(None);
         };
 
@@ -348,9 +350,11 @@ fn is_usable(log: &Log) -> bool {
 }
 
 fn due_log(log: &Log, plan: &CleaningPlan) -> Option<DueLog> {
-    (plan.rolls || plan.should_clean(&log.config_ref())).then(|| DueLog {
+    let has_work = plan.rolls || plan.should_clean(&log.config_ref());
+    (has_work || plan.is_blocked).then(|| DueLog {
         partition: log.partition().clone(),
         is_urgent: plan.is_urgent,
+        is_blocked: !has_work,
         size_bytes: log.size_bytes(),
         dirty_ratio: plan.ratio(),
     })

@@ -4,9 +4,9 @@
 //! Pure functions on bytes. Offsets never change; a batch keeps its base and last offset, so that its
 //! sequences do not change.
 //!
-//! A tombstone is *applied* when a cleaning has had its key in the map, and so has removed the older values of
-//! that key. Only then does its batch get a *delete horizon*, which is `delete.retention.ms` later. A consumer
-//! that has read an older value thus has that much time to reach the tombstone.
+//! A tombstone is *applied* when a cleaning has had its key in the map, and so has removed the older values
+//! of that key. Only then does its batch get a *delete horizon*, which is `delete.retention.ms` later. A
+//! consumer that has read an older value thus has that much time to reach the tombstone.
 //!
 //! A horizon in the dirty part of a log proves nothing about this log. Kafka and ketcd 0.6.0 also give one to
 //! batches beyond the map, and a follower copies the horizons of its leader. So such a horizon never expires,
@@ -58,6 +58,8 @@ pub struct Filter<'a> {
     pub kept_from: i64,
     /// The offset after the last batch with one that has expired.
     pub removed_end: Option<i64>,
+    /// The earliest delete horizon of the applied tombstones and markers that are kept.
+    pub next_horizon: Millis,
 }
 
 /// The result for one batch.
@@ -143,7 +145,7 @@ impl Filter<'_> {
 
     /// Returns the delete horizon that a batch has after this cleaning. `can_expire` says whether the batch
     /// keeps a tombstone, or is the marker of a transaction without records.
-    fn horizon_of(&self, header: &BatchHeader, can_expire: bool) -> Option<Millis> {
+    fn horizon_of(&mut self, header: &BatchHeader, can_expire: bool) -> Option<Millis> {
         let is_applied = header.last_offset() <= self.map.latest_offset() && !self.has_left_records;
         if !is_applied {
             return header.delete_horizon_ms();
@@ -152,7 +154,10 @@ impl Filter<'_> {
         if !can_expire {
             return header.delete_horizon_ms().filter(|_| !header.is_control());
         }
-        self.trusted_horizon(header).or(Some(self.delete_horizon))
+
+        let horizon = self.trusted_horizon(header).unwrap_or(self.delete_horizon);
+        self.next_horizon = self.next_horizon.min(horizon);
+        Some(horizon)
     }
 
     /// Returns the delete horizon of a batch that an earlier cleaning of this log has applied.

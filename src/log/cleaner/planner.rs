@@ -16,6 +16,7 @@ use crate::format::file_names::SegmentFile;
 use crate::format::offset;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
+use crate::partition_log::segment_list::SegmentList;
 use crate::segment::Segment;
 
 #[derive(Debug, Default)]
@@ -32,6 +33,8 @@ struct Remembered {
     /// When the cleaner last rolled the log. The records of the active segment have arrived since then,
     /// whatever their timestamps say.
     rolled_at: Millis,
+    /// The note of that name in the log's `ketcd-segments`, once it has been read.
+    next_horizon: Option<Millis>,
 }
 
 impl Planner {
@@ -40,7 +43,7 @@ impl Planner {
     pub fn plan(&self, log: &Arc<Log>, is_disk_full: bool, stop: &Stop) -> Option<CleaningPlan> {
         let topic = log.config();
         let now = log.log_dir().clock.earliest_ms();
-        let info = info_of(log, is_disk_full)?;
+        let info = info_of(log, is_disk_full, self.next_horizon(log, &topic))?;
         if !info.may_be_due(&topic) {
             return None;
         }
@@ -83,12 +86,37 @@ impl Planner {
         self.with_remembered(log, |known| known.rolled_at = now);
     }
 
+    pub fn note_next_horizon(&self, log: &Arc<Log>, next_horizon: Millis) {
+        self.with_remembered(log, |known| known.next_horizon = Some(next_horizon));
+    }
+
     pub fn forget_deleted_logs(&self) {
         self.logs.lock().retain(|_, known| known.log.strong_count() > 0);
     }
 
+    /// Returns when the first tombstone of a log with `max.compaction.lag.ms` expires. Reads a file only at
+    /// the first call.
+    fn next_horizon(&self, log: &Arc<Log>, topic: &TopicConfig) -> Millis {
+        if topic.max_compaction_lag_ms == Millis::MAX || log.cleaned_offset().is_none() {
+            return Millis::MAX;
+        }
+        if let Some(known) = self.with_remembered(log, |known| known.next_horizon) {
+            return known;
+        }
+
+        // After an error, the next survey reads again.
+        let Ok(rows) = SegmentList::read(&log.location()) else { return Millis::MAX };
+        let noted = rows.notes.next_horizon.unwrap_or(Millis::MAX);
+        self.with_remembered(log, |known| *known.next_horizon.get_or_insert(noted))
+    }
+
     fn with_remembered<T>(&self, log: &Arc<Log>, work: impl FnOnce(&mut Remembered) -> T) -> T {
-        let new = || Remembered { log: Arc::downgrade(log), last_plan: None, rolled_at: Millis::MIN };
+        let new = || Remembered {
+            log: Arc::downgrade(log),
+            last_plan: None,
+            rolled_at: Millis::MIN,
+            next_horizon: None,
+        };
         let mut logs = self.logs.lock();
         let known = logs.entry(log.partition().clone()).or_insert_with(new);
         if !std::ptr::eq(known.log.as_ptr(), Arc::as_ptr(log)) {
@@ -111,12 +139,13 @@ fn is_replayed(log: &Log) -> bool {
 }
 
 /// Reads no file. Returns `None` if the log has no segment, or must be recovered first.
-fn info_of(log: &Log, is_disk_full: bool) -> Option<LogInfo> {
+fn info_of(log: &Log, is_disk_full: bool, next_horizon: Millis) -> Option<LogInfo> {
     Some(LogInfo {
         log_start: log.log_start_offset().get(),
         log_end: log.log_end_offset().get(),
         stable_end: log.last_stable_offset().get(),
         checkpoint: log.cleaned_offset(),
+        next_horizon,
         active_base: log.active_base()?,
         active_bytes: log.active_bytes()?,
         is_replayed: is_replayed(log),
@@ -136,7 +165,7 @@ fn reset_checkpoint(log: &Log, info: &LogInfo, topic: &TopicConfig) -> Option<()
     log.store_offset(Checkpoint::Cleaner, offset(first_dirty)).ok()
 }
 
-/// Reads a file only if the topic has a compaction lag, and at most once for each segment.
+/// Reads a file only if the topic has a compaction lag, and at most once for each open segment.
 fn segment_info(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &TopicConfig) -> SegmentInfo {
     let is_dirty = segment.end_offset() > first_dirty && segment.size_bytes() > 0;
     let needs_largest = is_dirty && topic.min_compaction_lag_ms > 0;
@@ -144,11 +173,27 @@ fn segment_info(log: &Log, segment: &Arc<Segment>, first_dirty: i64, topic: &Top
     SegmentInfo {
         base_offset: segment.base_offset(),
         size_bytes: u64::from(segment.size_bytes()),
-        largest_timestamp: if needs_largest { log.largest_timestamp_of(segment) } else { -1 },
+        largest_timestamp: if needs_largest { last_written(log, segment, topic) } else { -1 },
         // A segment that cannot be read now is looked at again after the lag.
         first_timestamp: needs_first
             .then(|| first_written(log, segment).unwrap_or_else(|| log.log_dir().clock.latest_ms())),
     }
+}
+
+/// Returns the time from which `min.compaction.lag.ms` counts for a segment: its largest timestamp. If the
+/// topic has a maximum lag too, a timestamp in the future must not defeat that, so the modification time of
+/// the file then counts.
+fn last_written(log: &Log, segment: &Arc<Segment>, topic: &TopicConfig) -> Millis {
+    let largest = log.largest_timestamp_of(segment);
+    if topic.max_compaction_lag_ms == Millis::MAX || largest <= log.log_dir().clock.latest_ms() {
+        return largest;
+    }
+    modified_ms(log, segment).map_or(largest, |modified| modified.min(largest))
+}
+
+fn modified_ms(log: &Log, segment: &Segment) -> Option<Millis> {
+    let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
+    log.log_dir().volume.modified_ms(&path).ok()?
 }
 
 /// Returns the time from which `max.compaction.lag.ms` counts for a segment: the timestamp of its first
@@ -168,10 +213,7 @@ fn first_written(log: &Log, segment: &Segment) -> Option<Millis> {
     let timestamp = segment.listed_end().and_then(|end| end.first_timestamp).or_else(read)?;
 
     let now = log_dir.clock.latest_ms();
-    let written = if (0..=now).contains(&timestamp) {
-        timestamp
-    } else {
-        log_dir.volume.modified_ms(&path).ok()??.min(now)
-    };
+    let written =
+        if (0..=now).contains(&timestamp) { timestamp } else { modified_ms(log, segment)?.min(now) };
     Some(*segment.first_written.get_or_init(|| written))
 }

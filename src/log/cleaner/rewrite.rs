@@ -64,13 +64,13 @@ impl<'a> Rewriter<'a> {
         Self { run, filter, newest, group: None }
     }
 
-    /// Cleans the `segments`. Returns whether all of them are clean, which they may not be on a full disk.
-    pub fn clean(mut self, segments: Vec<Arc<Segment>>) -> Result<bool, Stopped> {
+    /// Cleans the `segments`, and returns the filter as it is after the last of them.
+    pub fn clean(mut self, segments: Vec<Arc<Segment>>) -> Result<Filter<'a>, Stopped> {
         let result = self.clean_each(segments);
         if let Some(unfinished) = self.group {
             self.run.discard(unfinished.extent.base_offset);
         }
-        result.map(|()| !self.filter.has_left_records)
+        result.map(|()| self.filter)
     }
 
     fn clean_each(&mut self, segments: Vec<Arc<Segment>>) -> Result<(), Stopped> {

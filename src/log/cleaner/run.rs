@@ -32,6 +32,9 @@ use crate::segment::list::Notes;
 /// The largest map of keys for a cleaning that interrupts another one. It holds 157,000 keys.
 const INTERRUPTING_MAP_BYTES: u64 = 4 << 20;
 
+/// A tombstone that has expired, but is kept for a follower, is looked at again after this time.
+const KEPT_TOMBSTONE_RETRY_MS: Millis = 60_000;
+
 /// The result of a cleaning.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Cleaned {
@@ -90,6 +93,8 @@ struct Pass {
     keys: usize,
     /// The log is clean below `end_offset`.
     is_complete: bool,
+    /// When the first of the remaining tombstones and markers may be removed.
+    next_horizon: Millis,
 }
 
 impl Run<'_> {
@@ -99,18 +104,28 @@ impl Run<'_> {
         self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
         let first_dirty = self.first_dirty(plan)?;
         let upper = self.upper(plan)?;
-        if upper <= first_dirty || self.sealed_before(upper)?.is_empty() {
+        let has_segments = !self.sealed_before(upper)?.is_empty();
+        if plan.has_overdue_tombstones && !has_segments {
+            // Retention or a truncation has removed them.
+            self.store_cleaned(first_dirty, Millis::MAX)?;
+        }
+        if !has_segments || (upper <= first_dirty && !plan.has_overdue_tombstones) {
             // On a full disk the log would be due again immediately.
             return if plan.is_disk_full { Err(self.disk_full()) } else { Ok((first_dirty, 0)) };
         }
-        let mut pass = self.pass(first_dirty..upper, first_dirty)?;
+
+        // The dirty part is empty if the cleaning is only for tombstones.
+        let dirty = first_dirty.min(upper)..upper;
+        let mut pass = self.pass(dirty.clone(), dirty.start)?;
         if pass.is_complete {
-            self.store_checkpoint(pass.end_offset, false)?;
-            return Ok((pass.end_offset, pass.keys));
+            let end_offset = pass.end_offset.max(first_dirty);
+            self.store_cleaned(end_offset, pass.next_horizon)?;
+            return Ok((end_offset, pass.keys));
         }
+
         // The keys that did not fit into the map may free the space that the next cleaning needs.
         while pass.end_offset < upper {
-            pass = self.pass(first_dirty..upper, pass.end_offset)?;
+            pass = self.pass(dirty.clone(), pass.end_offset)?;
         }
         Err(self.disk_full())
     }
@@ -162,7 +177,7 @@ impl Run<'_> {
         let end_offset = map.latest_offset() + 1;
         sources.retain(|segment| segment.base_offset() < end_offset);
         // Without a record in the map, the log was truncated meanwhile.
-        if end_offset <= from {
+        if end_offset <= from && !dirty.is_empty() {
             return Err(Stopped::Aborted);
         }
         let newest = sources.last().cloned().ok_or(Stopped::Aborted)?;
@@ -171,7 +186,7 @@ impl Run<'_> {
             self.log.flush().wait_blocking()?;
         }
         // From here on the log may have gaps, even if this cleaning fails or cleanup.policy changes.
-        self.store_checkpoint(dirty.start, true)?;
+        self.allow_gaps(dirty.start)?;
 
         let producers = self.producers(dirty.end)?;
         let filter = Filter {
@@ -185,9 +200,15 @@ impl Run<'_> {
             has_left_records: from > dirty.start || self.aborts_after(dirty.end)?,
             kept_from: i64::MAX,
             removed_end: None,
+            next_horizon: Millis::MAX,
         };
-        let is_complete = Rewriter::new(self, filter, newest).clean(sources)?;
-        Ok(Pass { end_offset, keys: map.len(), is_complete })
+        let Filter { has_left_records, next_horizon, now, .. } =
+            Rewriter::new(self, filter, newest).clean(sources)?;
+
+        let is_kept_for_follower = next_horizon <= now;
+        let retry = self.log.log_dir().clock.latest_ms().saturating_add(KEPT_TOMBSTONE_RETRY_MS);
+        let next_horizon = if is_kept_for_follower { retry } else { next_horizon };
+        Ok(Pass { end_offset, keys: map.len(), is_complete: !has_left_records, next_horizon })
     }
 
     /// The aborted transactions with records in the dirty part, in the order of their first offsets.
@@ -221,6 +242,7 @@ impl Run<'_> {
             Turn::Interruption => self.config.map_bytes().min(INTERRUPTING_MAP_BYTES),
         };
         let mut map = OffsetMap::new(records, map_bytes, self.config.load_factor);
+        map.advance_to(first_dirty - 1);
         // The scan would not find the marker of a transaction that has ended in an earlier segment.
         let aborted: Vec<_> = aborted.iter().filter(|one| one.last_offset >= first_dirty).copied().collect();
         let mut transactions = CleanedTransactions::new(&aborted);
@@ -280,19 +302,27 @@ impl Run<'_> {
         Ok(producers)
     }
 
-    /// Stores on disk that everything below `end` is clean. With `if_absent`, keeps an existing checkpoint.
-    fn store_checkpoint(&self, end: i64, if_absent: bool) -> Result<(), Stopped> {
+    /// Gives a log that was never cleaned the checkpoint `first_dirty`, which shows that it may have gaps.
+    fn allow_gaps(&self, first_dirty: i64) -> Result<(), Stopped> {
         self.with_log(move |log, state| {
-            // Fails if the log was deleted: another log may have its name now.
+            // This fails if the log was deleted. Another log may have its name now.
             log.writer(state)?;
-            let is_there = log.cleaned_offset().is_some();
-            if if_absent && is_there {
+            if log.cleaned_offset().is_some() {
                 // A full disk may have no room for the file.
                 return Ok(());
             }
-            log.append_notes(Notes { cleaned: Some(end), ..Notes::default() });
-            log.store_offset(Checkpoint::Cleaner, offset(end))
+            store_checkpoint(log, first_dirty, None)
         })??;
+        Ok(())
+    }
+
+    /// Stores on the disk that everything below `end` is clean, and when its first tombstone expires.
+    fn store_cleaned(&self, end: i64, next_horizon: Millis) -> Result<(), Stopped> {
+        self.with_log(move |log, state| {
+            log.writer(state)?;
+            store_checkpoint(log, end, Some(next_horizon))
+        })??;
+        self.control.planner.note_next_horizon(self.log, next_horizon);
         Ok(())
     }
 
@@ -308,4 +338,10 @@ impl Run<'_> {
     ) -> Result<T, Stopped> {
         self.control.with_log(self.log, work)
     }
+}
+
+/// The caller holds the log's writer.
+fn store_checkpoint(log: &Log, end: i64, next_horizon: Option<Millis>) -> Result<(), Unusable> {
+    log.append_notes(Notes { cleaned: Some(end), next_horizon, ..Notes::default() });
+    log.store_offset(Checkpoint::Cleaner, offset(end))
 }

@@ -26,6 +26,8 @@ const INTERRUPTING_BYTES_MAX: u64 = 256 << 20;
 pub struct DueLog {
     pub partition: TopicPartition,
     pub is_urgent: bool,
+    /// Nothing can be done for the log now, so it gets no turn. Its delay counts all the same.
+    pub is_blocked: bool,
     pub size_bytes: u64,
     pub dirty_ratio: f64,
 }
@@ -86,6 +88,9 @@ impl Schedule {
                 has_too_many_keys: false,
             });
             self.waiting.insert(log.partition.clone(), waiting);
+            if log.is_blocked {
+                continue;
+            }
 
             let is_urgent = log.is_urgent && !waiting.has_too_many_keys;
             let overtakes = is_urgent && !self.have_overtaken.contains(&log.partition);
@@ -161,7 +166,13 @@ mod tests {
     use crate::testing::partition_of;
 
     fn due(topic: &str, dirty_ratio: f64) -> DueLog {
-        DueLog { partition: partition_of(topic, 0), is_urgent: false, size_bytes: 1 << 30, dirty_ratio }
+        DueLog {
+            partition: partition_of(topic, 0),
+            is_urgent: false,
+            is_blocked: false,
+            size_bytes: 1 << 30,
+            dirty_ratio,
+        }
     }
 
     fn urgent(topic: &str, size_bytes: u64) -> DueLog {

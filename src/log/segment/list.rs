@@ -97,6 +97,10 @@ pub(crate) struct Notes {
     /// The offset after the last tombstone or marker that compaction has removed (rule F9).
     #[serde(skip_serializing_if = "Option::is_none")]
     pub removed_end: Option<i64>,
+    /// The earliest delete horizon that the last cleaning has left in the log, or `i64::MAX` if there is
+    /// none.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub next_horizon: Option<i64>,
     /// The newest leader epoch. The writer notes it before it appends the first batch of that epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i32>,
@@ -147,6 +151,7 @@ impl Notes {
             log_start: self.log_start.or(earlier.log_start),
             cleaned: self.cleaned.or(earlier.cleaned),
             removed_end: self.removed_end.or(earlier.removed_end),
+            next_horizon: self.next_horizon.or(earlier.next_horizon),
             epoch: self.epoch.or(earlier.epoch),
             segment_with_gaps: self.segment_with_gaps.or(earlier.segment_with_gaps),
             clean_copy: self.clean_copy.or(earlier_copy),

@@ -26,8 +26,8 @@ const LOADS_MAX: usize = 8;
 const LOADED_BYTES_MAX: u32 = 2 << 20;
 /// The most concurrent uploads of long manifests. Most of them can be left to a later commit.
 const SAVES_MAX: usize = 1;
-/// A download that has no response after this time passes its turn on, so that partitions whose calls hang
-/// do not keep the others from loading their manifests.
+/// A download that waits this long for its response, or for the end of the body, passes its turn and its
+/// memory on. Otherwise partitions whose calls hang would keep the others from loading their manifests.
 const RESPONSE_WITHIN: Duration = Duration::from_secs(2);
 
 pub(super) struct Turns {
@@ -47,6 +47,23 @@ impl Default for Turns {
             saves: Semaphore::new(SAVES_MAX),
             finished_loads: AtomicU64::new(0),
         }
+    }
+}
+
+impl Turns {
+    /// Waits for the memory that the body of a `response` needs, and then downloads and parses the body.
+    async fn parse_body<T>(
+        &self,
+        turn: Option<SemaphorePermit<'_>>,
+        response: GetResult,
+        parse: impl FnOnce(&[u8]) -> T,
+    ) -> object_store::Result<T> {
+        let bytes = u32::try_from(response.meta.size).unwrap_or(u32::MAX).min(LOADED_BYTES_MAX);
+        let memory = self.loaded_bytes.acquire_many(bytes).await;
+
+        let mut turn_with_memory = Some((turn, memory));
+        let body = pass_turn_if_late(&mut turn_with_memory, read_body(response, bytes as usize)).await?;
+        Ok(parse(&body))
     }
 }
 
@@ -79,9 +96,7 @@ impl Store {
         let turn = &mut turn;
         let load = self.call_on(Pool::Bulk, self.config.request_timeout, name, |store, path| async move {
             let response = pass_turn_if_late(turn, store.objects.get(&path)).await?;
-            let bytes = u32::try_from(response.meta.size).unwrap_or(u32::MAX).min(LOADED_BYTES_MAX);
-            let _memory = self.turns.loaded_bytes.acquire_many(bytes).await;
-            Ok(parse(&read_body(response, bytes as usize).await?))
+            self.turns.parse_body(turn.take(), response, parse).await
         });
 
         let parsed = load.await?;
@@ -100,10 +115,7 @@ impl Store {
 }
 
 /// Waits for a `response`, and gives up the `turn` after [`RESPONSE_WITHIN`].
-async fn pass_turn_if_late<T>(
-    turn: &mut Option<SemaphorePermit<'_>>,
-    response: impl Future<Output = T>,
-) -> T {
+async fn pass_turn_if_late<T>(turn: &mut Option<impl Sized>, response: impl Future<Output = T>) -> T {
     let mut response = pin!(response);
     if let Ok(response) = timeout(RESPONSE_WITHIN, &mut response).await {
         return response;
@@ -122,4 +134,30 @@ async fn read_body(response: GetResult, expected_bytes: usize) -> object_store::
         body.extend_from_slice(&piece?);
     }
     Ok(body)
+}
+
+#[cfg(test)]
+mod tests {
+    use object_store::GetResultPayload;
+    use object_store::memory::InMemory;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn download_that_stalls_in_its_body_passes_its_memory_on() {
+        let (objects, path) = (InMemory::new(), "base".into());
+        objects.put(&path, vec![0; LOADED_BYTES_MAX as usize].into()).await.unwrap();
+        let mut stalled = objects.get(&path).await.unwrap();
+        stalled.payload = GetResultPayload::Stream(futures_util::stream::pending().boxed());
+        let healthy = objects.get(&path).await.unwrap();
+
+        let turns = Turns::default();
+        tokio::select! {
+            biased;
+            _ = turns.parse_body(None, stalled, <[u8]>::len) => panic!("the stalled download has ended"),
+            bytes = timeout(30 * RESPONSE_WITHIN, turns.parse_body(None, healthy, <[u8]>::len)) => {
+                assert_eq!(bytes.unwrap().unwrap(), LOADED_BYTES_MAX as usize);
+            }
+        }
+    }
 }

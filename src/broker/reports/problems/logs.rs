@@ -51,8 +51,9 @@ impl Reports {
             fact: &format!("the compaction of {partitions} has been due for up to {delay}"),
             consequence: "replaced and deleted values stay readable for longer than the topic's settings \
                 say, and the logs grow",
-            repair: "if this broker's log has no error of the log cleaner, raise \
-                log.cleaner.dedupe.buffer.size, log.cleaner.threads or log.cleaner.io.max.bytes.per.second",
+            repair: "check `ketcd txn list` for an open transaction, and this broker's log for an \
+                error of the log cleaner. Otherwise raise log.cleaner.dedupe.buffer.size, \
+                log.cleaner.threads or log.cleaner.io.max.bytes.per.second",
         }
         .of(ProblemKind::CompactionBehind, delayed.len());
         Some(warning)

@@ -43,13 +43,13 @@ fn next_topic(fixture: &Fixture) -> Option<String> {
 fn idle_log_is_rolled_and_cleaned_after_max_lag_even_if_it_is_closed() {
     for timestamp in [NOW, -1, NOW + 1_000_000] {
         let fixture = Fixture::new();
-        let log = fixture.log(with_lag());
+        let log = fixture.log(TopicConfig { min_compaction_lag_ms: 1000, ..with_lag() });
         erase(&log, timestamp);
         assert_eq!(next_topic(&fixture), None);
 
         // A record without a usable timestamp is as old as its file.
-        let file =
-            std::fs::File::options().write(true).open(fixture.file("00000000000000000000.log")).unwrap();
+        let path = fixture.file("00000000000000000000.log");
+        let file = std::fs::File::options().write(true).open(path).unwrap();
         close(&log);
         file.set_modified(std::time::UNIX_EPOCH + Duration::from_millis(NOW as u64)).unwrap();
         fixture.clock.advance(LAG);
@@ -61,6 +61,46 @@ fn idle_log_is_rolled_and_cleaned_after_max_lag_even_if_it_is_closed() {
         assert_eq!(texts(&log), ["1 person=-"], "with the timestamp {timestamp}");
         assert_eq!(next_topic(&fixture), None);
     }
+}
+
+#[test]
+fn tombstone_of_an_idle_log_is_removed_after_its_retention_and_max_lag_even_after_a_restart() {
+    let mut fixture = Fixture::new();
+    erase(&fixture.log(with_lag()), NOW);
+    fixture.clock.advance(LAG_OVER);
+    clean(&fixture);
+    fixture.close();
+    fixture.open();
+    let log = fixture.log(with_lag());
+
+    // The topic's `delete.retention.ms` is 10 seconds.
+    fixture.clock.advance(Duration::from_secs(10) + LAG);
+    assert_eq!(next_topic(&fixture), None);
+    assert_eq!(texts(&log), ["1 person=-"]);
+
+    fixture.clock.advance(Duration::from_millis(1));
+    assert_eq!(clean(&fixture).end_offset, 2);
+    assert_eq!(survivors(&log), []);
+    assert_eq!(next_topic(&fixture), None);
+}
+
+#[test]
+fn overdue_log_that_an_open_transaction_blocks_is_reported() {
+    let fixture = Fixture::new();
+    let log = fixture.log(with_lag());
+    super::transactions::data(&log, 5, 0, &[("other", Some("open"))]);
+    erase(&log, NOW);
+    for _ in 0..2 {
+        fixture.clock.advance(LAG_OVER);
+        assert_eq!(next_topic(&fixture), None);
+    }
+    assert_eq!(fixture.dirs().delayed_cleanings().len(), 1);
+
+    super::transactions::marker(&log, 5, true);
+    log.update_high_watermark(log.log_end_offset());
+    clean(&fixture);
+    assert_eq!(texts(&log), ["0 other=open", "2 person=-"]);
+    assert_eq!(fixture.dirs().delayed_cleanings(), []);
 }
 
 #[test]

@@ -74,13 +74,15 @@ async fn until_cleaned(broker: &Broker, topic: &str, end: i64) {
 fn tombstone_outlasts_its_value_whatever_the_number_of_keys() {
     at_two_sizes(12_000, "keys", async |run| {
         let broker = run.broker(1, &[QUICK_CLEANER, SMALL_MAP]);
-        create_topic(&broker.bootstrap(), "table", 1, &[COMPACT, ("delete.retention.ms", "0")]).await;
+        let settings = [COMPACT, ("delete.retention.ms", "0"), ("min.cleanable.dirty.ratio", "0")];
+        create_topic(&broker.bootstrap(), "table", 1, &settings).await;
         let mut peer = broker.peer().await;
         write(&mut peer, "table", 0, keyed(0..1, Some(b"deleted"))).await;
         write_keys(&mut peer, "table", 1..run.size, 1).await;
         let tombstone = write(&mut peer, "table", 0, keyed(0..1, None)).await;
 
-        set(&broker, "table", ("max.compaction.lag.ms", "1")).await;
+        set(&broker, "table", ("segment.ms", "1")).await;
+        write(&mut peer, "table", 0, keyed(1..2, Some(b"begins a segment"))).await;
         until_cleaned(&broker, "table", tombstone + 1).await;
 
         assert_eq!(batch_at(&mut peer, "table", 0).await.base_offset, 1, "the value is removed");
