@@ -34,6 +34,8 @@ fn truncation_after_a_hand_over_reads_only_the_end_of_the_log() {
         topic.append_bytes(run.size * MIB).await;
         interim.broker.run(&["cluster", "drain", "2", "--wait"]).ok();
         interim.broker.run(&["cluster", "drain", "2", "--undo"]).ok();
+        // Once it is frozen, broker 2 can no longer announce that it takes leaderships.
+        preferred.broker.wait_for_line(0, "no longer draining");
         topic.leader = interim.broker.bootstrap();
         topic.until_served().await;
         topic.append(1).await;

@@ -23,6 +23,9 @@ const PARTITIONS: usize = 40;
 const WITH_OBJECTS: usize = 4;
 const PARTITION_BYTES: usize = 256 * KIB;
 const LISTINGS_BYTES: usize = 12 * MIB;
+/// A bucket in a folder is read by threads that S3 does not need. Each of them keeps its stack and its freed
+/// buffers until it has been idle for ten seconds.
+const FOLDER_THREAD_BYTES: usize = 256 * KIB;
 const TITLE: &str = "ketcd-manifest 1";
 
 #[test]
@@ -31,24 +34,18 @@ fn heap_of_a_new_leader_hardly_grows_with_remote_segments() {
         let bucket = directory();
         let url = format!("remote.storage.url=file://{}", bucket.path().display());
         let mut broker = run.broker(1, &[&url, "remote.log.manager.task.interval.ms=200"]);
+        let empty = EmptyBroker::of(&broker);
         copy_and_evict(&broker, run.size).await;
         let folders = partition_folders(bucket.path());
 
         assert!(broker.stop().success());
         broker.add_settings(&["remote.log.manager.task.interval.ms=3600000"]);
-        let orphans: Vec<_> = folders.iter().map(|folder| add_orphan(folder)).collect();
-        broker.start();
-        until_deleted(&orphans);
-        broker.wait_until_asleep();
-        let baseline = broker.memory_bytes(HEAP);
-
-        assert!(broker.stop().success());
         for (index, folder) in folders.iter().enumerate() {
             split_remote_segment(folder, index < WITH_OBJECTS);
         }
         let orphans: Vec<_> = folders.iter().take(WITH_OBJECTS).map(|folder| add_orphan(folder)).collect();
         broker.start();
-        let peak = peak_heap(&broker, || {
+        let peak = peak_growth(&broker, &empty, || {
             until_deleted(&orphans);
             eventually_blocking("the other leaders have listed their objects", || {
                 broker.lines_with(0, "remote segments are missing") == PARTITIONS - WITH_OBJECTS
@@ -57,9 +54,32 @@ fn heap_of_a_new_leader_hardly_grows_with_remote_segments() {
         broker.wait_until_asleep();
 
         let budget = PARTITIONS * PARTITION_BYTES;
-        run.count_bytes("more heap at the peak", peak.saturating_sub(baseline), budget + LISTINGS_BYTES);
-        run.count_bytes("more heap afterwards", broker.memory_bytes(HEAP).saturating_sub(baseline), budget);
+        run.count_bytes("more heap at the peak", peak, budget + LISTINGS_BYTES);
+        run.count_bytes("more heap afterwards", empty.growth(&broker), budget);
     });
+}
+
+/// The size of a broker without topics.
+struct EmptyBroker {
+    heap_bytes: usize,
+    threads: usize,
+}
+
+impl EmptyBroker {
+    fn of(broker: &Broker) -> Self {
+        broker.wait_until_asleep();
+        Self { heap_bytes: broker.memory_bytes(HEAP), threads: threads_of(broker) }
+    }
+
+    /// How much the heap has grown, apart from what the bucket's folder costs.
+    fn growth(&self, broker: &Broker) -> usize {
+        let for_folder = threads_of(broker).saturating_sub(self.threads) * FOLDER_THREAD_BYTES;
+        broker.memory_bytes(HEAP).saturating_sub(self.heap_bytes + for_folder)
+    }
+}
+
+fn threads_of(broker: &Broker) -> usize {
+    fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().count()
 }
 
 /// Gives each partition one remote segment with so many records, and an empty log.
@@ -139,13 +159,13 @@ fn split_remote_segment(folder: &Path, creates_objects: bool) {
 }
 
 /// Samples the heap while `wait` runs, because Linux keeps a peak only together with mapped files.
-fn peak_heap(broker: &Broker, wait: impl FnOnce()) -> usize {
+fn peak_growth(broker: &Broker, empty: &EmptyBroker, wait: impl FnOnce()) -> usize {
     let is_over = AtomicBool::new(false);
     std::thread::scope(|scope| {
         let sampler = scope.spawn(|| {
             let mut peak = 0;
             while !is_over.load(Ordering::Relaxed) {
-                peak = peak.max(broker.memory_bytes(HEAP));
+                peak = peak.max(empty.growth(broker));
                 pause_blocking(Duration::from_millis(5));
             }
             peak
