@@ -99,15 +99,6 @@ impl Consumer {
         served
     }
 
-    /// Reads to its end and leaves. Returns the size of the records.
-    async fn read_all(mut self) -> usize {
-        let mut served = 0;
-        while !self.request.topics[0].partitions.is_empty() {
-            served += self.fetch().await;
-        }
-        served
-    }
-
     /// Reads at least `bytes`, and lets the broker finish its work after each fetch. Returns the exact size.
     async fn read_slowly(&mut self, broker: &Broker, bytes: usize) -> usize {
         let mut served = 0;
@@ -117,6 +108,16 @@ impl Consumer {
         }
         served
     }
+}
+
+/// Lets a new consumer read these `offsets`. Returns the size of the records.
+async fn read_and_leave(topic: &UniformTopic, partitions: Range<usize>, offsets: Range<i64>) -> usize {
+    let mut consumer = Consumer::new(topic, partitions, offsets).await;
+    let mut served = 0;
+    while !consumer.request.topics[0].partitions.is_empty() {
+        served += consumer.fetch().await;
+    }
+    served
 }
 
 /// Twelve consumers have three partitions each. Further consumers read the same partitions at other offsets.
@@ -130,10 +131,10 @@ fn readers_that_are_behind_do_not_evict_the_records_of_each_other() {
         let cold = ColdBroker::start(run, GROUPS * PARTITIONS_OF_EACH, (2 * parts).max(16) * MIB).await;
 
         let start_of = |part: usize| cold.topic.end * part as i64 / parts as i64;
-        let readers = (0..run.size).map(async |number| {
-            let (first, part) = (number % GROUPS * PARTITIONS_OF_EACH, number / GROUPS);
-            let offsets = start_of(part)..start_of(part + 1);
-            Consumer::new(&cold.topic, first..first + PARTITIONS_OF_EACH, offsets).await.read_all().await
+        let readers = (0..run.size).map(|number| {
+            let first = number % GROUPS * PARTITIONS_OF_EACH;
+            let part = number / GROUPS;
+            read_and_leave(&cold.topic, first..first + PARTITIONS_OF_EACH, start_of(part)..start_of(part + 1))
         });
         cold.count_disk_reads(run, join_all(readers)).await;
     });
@@ -147,9 +148,9 @@ fn readers_that_soon_leave_waste_no_read_ahead() {
     at_two_sizes(2, "readers", async |run| {
         let cold = ColdBroker::start(run, 1, run.size * BATCHES_APART * RECORD_BYTES).await;
 
-        let readers = (0..run.size).map(async |number| {
+        let readers = (0..run.size).map(|number| {
             let start = (number * BATCHES_APART) as i64;
-            Consumer::new(&cold.topic, 0..1, start..start + BATCHES_READ).await.read_all().await
+            read_and_leave(&cold.topic, 0..1, start..start + BATCHES_READ)
         });
         cold.count_disk_reads(run, join_all(readers)).await;
     });
