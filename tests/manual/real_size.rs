@@ -72,7 +72,8 @@ async fn measure_broker(mut broker: Broker, bytes: usize) -> Times {
 
     // Otherwise the read would share the disk with the last writes.
     page_cache::evict(broker.data());
-    let (disk_bytes, cpu_time) = (broker.read_bytes(), broker.cpu_time());
+    let disk_bytes = broker.read_bytes();
+    let cpu_time = broker.cpu_time();
     let cold_read = timed("cold read", topic.read_from(0)).await;
     print_bytes("read from the disk", broker.read_bytes() - disk_bytes);
     println!("    {:<20} {:>8} s", "CPU time", short((broker.cpu_time() - cpu_time).as_secs_f64()));

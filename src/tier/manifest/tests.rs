@@ -84,7 +84,8 @@ fn list_that_grows_and_is_trimmed_answers_as_a_vector_does() {
     let steps =
         [(1, 0), (126, 3), (1, 0), (1, 125), (700, 1), (0, 127), (1, 300), (0, 999), (400, 0), (3, 2)];
     for (added, removed) in steps {
-        let (copy, copied) = (list.clone(), vector.clone());
+        let copy = list.clone();
+        let copied = vector.clone();
         vector.extend(unused.clone().take(added));
         list.extend(unused.by_ref().take(added));
         assert!(list.take_first(removed).iter().eq(vector.drain(..removed.min(vector.len()))));

@@ -145,7 +145,8 @@ mod tests {
 
     #[tokio::test]
     async fn download_that_stalls_in_its_body_passes_its_memory_on() {
-        let (objects, path) = (InMemory::new(), "base".into());
+        let objects = InMemory::new();
+        let path = "base".into();
         objects.put(&path, vec![0; LOADED_BYTES_MAX as usize].into()).await.unwrap();
         let mut stalled = objects.get(&path).await.unwrap();
         stalled.payload = GetResultPayload::Stream(futures_util::stream::pending().boxed());

@@ -348,7 +348,8 @@ impl Store {
         let mut listing = None;
         loop {
             // Each page has its own deadline.
-            let (listing, visit) = (&mut listing, &mut visit);
+            let listing = &mut listing;
+            let visit = &mut visit;
             let page = self.call_on(pool, self.config.request_timeout, prefix, |store, path| async move {
                 let objects = listing.get_or_insert_with(|| store.objects.list(Some(&path)));
                 for _ in 0..OBJECTS_MAX {

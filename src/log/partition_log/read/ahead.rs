@@ -184,7 +184,9 @@ impl Log {
             return;
         }
 
-        let (log, segment, credit) = (Arc::clone(self), Arc::clone(segment), Arc::clone(credit));
+        let log = Arc::clone(self);
+        let segment = Arc::clone(segment);
+        let credit = Arc::clone(credit);
         self.log_dir().storage.run(Work::ReadAhead, move || {
             log.open_to_send(&segment);
             if let Some(allowed) = allowed {
@@ -313,7 +315,9 @@ mod tests {
     /// ahead are of no use. Returns the MiB from the disk, and the number of fetches that were read ahead.
     fn read_cold_log(is_lost: impl Fn(usize) -> bool) -> (usize, usize) {
         let credit = ReadAheadCredit::default();
-        let (mut ahead_bytes, mut disk_bytes, mut hits) = (0, 0, 0);
+        let mut ahead_bytes = 0;
+        let mut disk_bytes = 0;
+        let mut hits = 0;
 
         for fetch in 0..1_000 {
             let missing = MIB.saturating_sub(ahead_bytes);

@@ -170,7 +170,8 @@ fn lone_reader_gets_read_ahead_and_sendfile() {
         consumer.request.max_bytes = RESPONSE_BYTES as i32;
         consumer.read_slowly(&cold.broker, EARNING_BYTES).await;
 
-        let (waited_for, sent) = (cold.bytes_not_read_ahead(), cold.bytes_sent_from_files());
+        let waited_for = cold.bytes_not_read_ahead();
+        let sent = cold.bytes_sent_from_files();
         let served = consumer.read_slowly(&cold.broker, COUNTED_BYTES).await;
         let waited_for = cold.bytes_not_read_ahead().saturating_sub(waited_for);
         let copied = served.saturating_sub(cold.bytes_sent_from_files() - sent);
