@@ -74,8 +74,8 @@ impl Outgoing {
         now: Duration,
         bytes_max: usize,
     ) -> Poll<io::Result<usize>> {
-        // Records with a file are those of a reader that is behind. They may have been read ahead long before
-        // their fetch, and so may be the next that Linux evicts.
+        // Only a reader that is behind gets records from a file. These records may have been read ahead long
+        // before their fetch, and so may be the next that Linux evicts.
         let has_file = self.chunks.iter().take(WRITE_CHUNKS_MAX).any(|chunk| chunk.file.is_some());
         if now > *self.writes_since.get_or_insert(now) + RESIDENT_FOR || has_file {
             // Pages that were loaded for a full socket could be evicted again before the client reads on.

@@ -30,7 +30,7 @@ enum Rank {
     ActiveShareGroup,
     /// Its workers may have been scaled to zero, and are started by its lag.
     IdleShareGroup(Reverse<Millis>),
-    /// Its consumers assign their partitions themselves, as those of Flink and Spark do.
+    /// The group commits without members. Flink and Spark assign partitions to their consumers themselves.
     Active,
     Idle(Reverse<Millis>),
 }
@@ -71,7 +71,9 @@ impl SeriesChooser {
                 }
             }
 
-            if let Some(name) = first_left_out.filter(|_| room > 0) {
+            if room > 0
+                && let Some(name) = first_left_out
+            {
                 chosen.insert(name.clone(), std::mem::take(&mut room));
             }
         }

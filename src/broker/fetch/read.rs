@@ -421,7 +421,10 @@ impl<'a> Reader<'a> {
         if wait.is_over() {
             return Some(0);
         }
-        self.backlog.as_ref().filter(|_| is_committed).map(|backlog| backlog.disk_room())
+        if !is_committed {
+            return None;
+        }
+        self.backlog.as_ref().map(|backlog| backlog.disk_room())
     }
 
     /// Leaves the records of a partition to a later fetch. `wanted` has the limits that the client has set.

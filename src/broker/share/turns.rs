@@ -9,8 +9,9 @@
 //! turn and takes one job. C gets the turn, takes the other job, and ends the turn. D is never woken. B and C
 //! move to the end of the queue, so the next job goes to A or D.
 //!
-//! A turn moves only towards the end of the queue, so it ends even if no session can take the records. It
-//! misses nobody that way, because a session checks the partition itself after it has entered the queue.
+//! A turn moves only towards the end of the queue, so it ends even if no session can take the records. A
+//! session that enters the queue before the turn's place loses no record, because it then checks the
+//! partition itself.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

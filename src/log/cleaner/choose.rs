@@ -80,7 +80,10 @@ impl LogInfo {
 
     /// Returns the first offset that was never cleaned.
     pub fn first_dirty(&self) -> i64 {
-        self.checkpoint.filter(|_| !self.is_checkpoint_outside()).unwrap_or(self.log_start)
+        if self.is_checkpoint_outside() {
+            return self.log_start;
+        }
+        self.checkpoint.unwrap_or(self.log_start)
     }
 
     /// Whether a plan could find something to do. If not, a closed log can stay closed.

@@ -267,7 +267,8 @@ impl Control {
         // The log and its settings may have changed since the survey.
         let current_plan = || {
             self.planner.forget_plan(&log);
-            self.planner.plan(&log, is_disk_full, &self.stop).filter(|_| log.config_ref().cleanup_compact)
+            let plan = self.planner.plan(&log, is_disk_full, &self.stop);
+            if log.config_ref().cleanup_compact { plan } else { None }
         };
 
         let mut plan = current_plan();

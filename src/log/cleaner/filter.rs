@@ -152,7 +152,7 @@ impl Filter<'_> {
         }
         // A follower can have a marker with its leader's horizon, and still have records of that transaction.
         if !can_expire {
-            return header.delete_horizon_ms().filter(|_| !header.is_control());
+            return if header.is_control() { None } else { header.delete_horizon_ms() };
         }
 
         let horizon = self.trusted_horizon(header).unwrap_or(self.delete_horizon);
@@ -162,7 +162,7 @@ impl Filter<'_> {
 
     /// Returns the delete horizon of a batch that an earlier cleaning of this log has applied.
     fn trusted_horizon(&self, header: &BatchHeader) -> Option<Millis> {
-        header.delete_horizon_ms().filter(|_| header.last_offset() < self.first_dirty)
+        if header.last_offset() < self.first_dirty { header.delete_horizon_ms() } else { None }
     }
 
     /// `Cleaner.shouldRetainRecord`.

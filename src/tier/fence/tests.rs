@@ -1,4 +1,4 @@
-//! Listings and deletions that are longer than those of the simulation in `src/sim/tiering`.
+//! Tests listings and deletions with more objects than the simulation in `src/sim/tiering` has.
 
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;

@@ -25,9 +25,8 @@ struct Line {
 impl Line {
     /// The line that is parallel to the one through the first and the last value, and touches the lowest.
     fn below(values: &[i64]) -> Self {
-        let (Some(&origin), Some(&last)) = (values.first(), values.last()) else {
-            return Self { origin: 0, slope: 0 };
-        };
+        let origin = values.first().copied().unwrap_or(0);
+        let last = values.last().copied().unwrap_or(0);
         let steps = (values.len() as i64 - 1).max(1);
         let through = Self { origin, slope: last.wrapping_sub(origin) / steps };
 

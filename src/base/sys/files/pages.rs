@@ -55,7 +55,8 @@ pub fn populate_exactly(bytes: &[u8]) -> io::Result<()> {
         return Ok(());
     }
 
-    // Linux begins to read ahead only at a page that nobody has asked for yet. After a failure here it does.
+    // Linux reads ahead only when an access finds a page that is not being loaded yet, so all pages are
+    // requested first. If that request fails, the only harm is that Linux reads ahead.
     for step in LOAD_STEPS_BYTES.into_iter().flat_map(|step_bytes| bytes.chunks(step_bytes)) {
         let _ = advise(step, libc::MADV_WILLNEED);
     }

@@ -154,8 +154,8 @@ impl Log {
         missing_bytes > 0
     }
 
-    /// Returns how many of the bytes of `ahead` should be loaded now. `position` is that of its cursor, if
-    /// the cursor has one.
+    /// Returns how many of the bytes of `ahead` should be loaded now. `position` says where its cursor is in
+    /// `segment`, if that is known.
     fn missing_bytes(&self, segment: &Segment, position: Option<u32>, ahead: ReadAhead) -> usize {
         let ReadAhead { cursor, bytes, fetch_bytes, .. } = ahead;
         match position {

@@ -14,7 +14,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use ketcd_base::types::LeaderEpoch;
-use ketcd_config::TopicConfig;
+use ketcd_config::{CleanerConfig, TopicConfig};
 use ketcd_protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::compression::{self, Codec};
 use ketcd_protocol::records::{self, BatchBuilder, NewRecord};
@@ -33,6 +33,18 @@ pub fn compacted() -> TopicConfig {
         index_interval_bytes: 200,
         ..config()
     }
+}
+
+/// The size of a cleaner's map that holds nine keys.
+const NINE_KEYS_BYTES: u64 = 240;
+
+/// Log directories whose cleaner has this much memory for its map of keys.
+fn with_map_of(dedupe_buffer_bytes: u64) -> Fixture {
+    let mut fixture = Fixture::new();
+    fixture.options.cleaner =
+        CleanerConfig { enable: false, dedupe_buffer_bytes, ..CleanerConfig::default() };
+    fixture.reopen_logs();
+    fixture
 }
 
 /// A record of a compacted topic.

@@ -1,7 +1,6 @@
 use std::time::Duration;
 
 use ketcd_base::types::Millis;
-use ketcd_config::CleanerConfig;
 
 use super::*;
 use crate::{AppendError, RecordRefusal, RefusedRecord};
@@ -218,11 +217,7 @@ fn records_without_keys_are_rejected_and_old_ones_removed() {
 
 #[test]
 fn log_with_more_keys_than_offset_map_is_cleaned_in_rounds() {
-    let mut fixture = Fixture::new();
-    // Nine keys at a time.
-    fixture.options.cleaner =
-        CleanerConfig { enable: false, dedupe_buffer_bytes: 240, ..CleanerConfig::default() };
-    fixture.reopen_logs();
+    let fixture = with_map_of(NINE_KEYS_BYTES);
     let log = fixture.log(compacted());
     for round in 0..2 {
         for key in 0..30 {
@@ -242,10 +237,7 @@ fn log_with_more_keys_than_offset_map_is_cleaned_in_rounds() {
 
 #[test]
 fn batch_with_more_keys_than_offset_map_is_cleaned_in_rounds() {
-    let mut fixture = Fixture::new();
-    fixture.options.cleaner =
-        CleanerConfig { enable: false, dedupe_buffer_bytes: 48, ..CleanerConfig::default() };
-    fixture.reopen_logs();
+    let fixture = with_map_of(48);
     let log = fixture.log(compacted());
     put(&log, &[("a", Some("1")), ("b", Some("1")), ("a", Some("2")), ("c", Some("1")), ("b", None)]);
     roll(&log);

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ketcd_base::types::Millis;
-use ketcd_config::CleanerConfig;
 
 use super::*;
 
@@ -119,10 +118,7 @@ fn log_with_old_timestamps_is_rolled_once_in_each_max_lag() {
 
 #[test]
 fn changelog_with_too_many_keys_lets_overdue_logs_go_first_and_is_reported() {
-    let mut fixture = Fixture::new();
-    fixture.options.cleaner =
-        CleanerConfig { enable: false, dedupe_buffer_bytes: 240, ..CleanerConfig::default() };
-    fixture.reopen_logs();
+    let fixture = with_map_of(NINE_KEYS_BYTES);
     let changelog = fixture.log_of("changelog", 0, compacted());
     for key in 0..100 {
         put(&changelog, &[(&key.to_string(), Some("1"))]);

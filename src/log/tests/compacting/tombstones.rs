@@ -2,8 +2,6 @@
 
 use std::time::Duration;
 
-use ketcd_config::CleanerConfig;
-
 use super::*;
 
 const DELETE_HORIZON: i16 = 0x40;
@@ -26,11 +24,7 @@ fn clean_again(fixture: &Fixture, log: &Arc<Log>) {
 
 #[test]
 fn tombstone_beyond_the_map_gets_its_horizon_only_when_its_value_is_removed() {
-    let mut fixture = Fixture::new();
-    // The map holds nine keys.
-    fixture.options.cleaner =
-        CleanerConfig { enable: false, dedupe_buffer_bytes: 240, ..CleanerConfig::default() };
-    fixture.reopen_logs();
+    let fixture = with_map_of(NINE_KEYS_BYTES);
     let log = fixture.log(TopicConfig { segment_bytes: 1 << 20, ..compacted() });
     put(&log, &[("deleted", Some("1"))]);
     for key in 0..10 {

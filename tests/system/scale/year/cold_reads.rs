@@ -57,7 +57,7 @@ impl ColdBroker {
         run.count("bytes from the disk for 100 that are served", (read * 100).div_ceil(served), 110);
     }
 
-    /// The bytes that threads other than those of the read-ahead have read from the disk.
+    /// The bytes that the broker has read from the disk, apart from its read-ahead threads.
     fn bytes_not_read_ahead(&self) -> usize {
         self.broker.read_bytes() - self.broker.read_bytes_of_threads(READ_AHEAD_THREADS)
     }

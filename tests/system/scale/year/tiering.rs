@@ -18,8 +18,8 @@ use crate::scale::{KIB, MIB};
 
 const HEAP: &str = "RssAnon";
 const PARTITIONS: usize = 40;
-/// Only so many partitions get their objects, because a listing is slow without optimisation. The leaders of
-/// the other partitions have to remember that all objects are missing.
+/// The number of partitions that get their objects. A listing is slow without optimisation, so it is small.
+/// The leaders of the other partitions have to remember that all objects are missing.
 const WITH_OBJECTS: usize = 4;
 const PARTITION_BYTES: usize = 256 * KIB;
 const LISTINGS_BYTES: usize = 12 * MIB;
@@ -82,7 +82,7 @@ fn threads_of(broker: &Broker) -> usize {
     fs::read_dir(format!("/proc/{}/task", broker.pid())).unwrap().count()
 }
 
-/// Gives each partition one remote segment with so many records, and an empty log.
+/// Gives each partition one remote segment with this number of `records`, and an empty log.
 async fn copy_and_evict(broker: &Broker, records: usize) {
     let address = broker.bootstrap();
     let settings =

@@ -207,7 +207,7 @@ fn lists_remote_segments(call: &Call) -> bool {
     call.kind == Kind::List && call.name.contains("/pieces")
 }
 
-/// Waits until so many calls hang, and lets all later calls pass.
+/// Waits until this number of `calls` hang, and lets all later calls pass.
 async fn until_hanging(tiered: &Tiered, calls: usize) {
     eventually("the calls hang", async || tiered.bucket.held().len() == calls).await;
     tiered.bucket.set_rule(|_| Action::Pass);
