@@ -61,7 +61,27 @@ fn parse(key: &Key, text: &str, instead: &[(&str, &str)]) -> Option<Value> {
     })
 }
 
+/// Returns the key of topics whose default comes from the broker key `name`.
+fn topic_key_with_default_from(name: &str) -> Option<&'static Key> {
+    TOPIC_KEYS.iter().find(|key| key.synonyms.iter().any(|synonym| synonym.name == name))
+}
+
+/// Returns the broker key whose dynamic value overrides the broker key `name`. That is `name` itself, or the
+/// same setting in its finest unit: `log.retention.ms` for `log.retention.hours`.
+pub fn overriding_key(name: &str) -> &str {
+    let first = topic_key_with_default_from(name).and_then(|key| key.synonyms.first());
+    first.map_or(name, |synonym| synonym.name)
+}
+
 impl Settings {
+    /// Returns the value that a dynamic value of the broker key `name` overrides. The settings may have it
+    /// in another unit, such as `log.retention.hours` for `log.retention.ms`.
+    pub fn overridden_by(&self, name: &str) -> String {
+        let of_topics = topic_key_with_default_from(name);
+        let value = of_topics.and_then(|key| self.topic_default(key, &Dynamic::default()));
+        value.unwrap_or_else(|| self.value(name)).to_text()
+    }
+
     /// Returns the value of a key of topics or groups for those that do not set it, in the unit of that key.
     pub(super) fn topic_default(&self, key: &Key, dynamic: &Dynamic<'_>) -> Option<Value> {
         let set = key.synonyms.iter().find_map(|synonym| {

@@ -40,7 +40,9 @@ pub mod value;
 pub use alter::{AlterError, AlterOp, Change, Owner, validate_change, validate_topic_configs};
 pub use broker::log_dirs;
 pub use describe::{ConfigRow, ConfigSource, Synonym};
-pub use dynamic::{CORDONED_LOG_DIRS, Dynamic, KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT};
+pub use dynamic::{
+    CORDONED_LOG_DIRS, Dynamic, KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT, overriding_key,
+};
 pub use listeners::{PROTOCOL_MAP, parse_address, protocol_of_listener};
 pub use load::{Config, LoadOptions, inspect, load};
 pub use merge::{Setting, Settings};

@@ -43,8 +43,7 @@ macro_rules! records {
             $($(#[$about])* $name($name),)*
             /// The records since [`BeginTransaction`] take effect.
             EndTransaction,
-            /// It changes nothing that another cluster needs: the state of brokers, controllers and a past
-            /// migration.
+            /// It changes nothing that another cluster needs, such as the registration of a controller.
             Other,
         }
 
@@ -64,9 +63,8 @@ macro_rules! records {
                         Self::$name(Wire::read(&mut reader, stringify!($name))?)
                     })*
                     24 => return Ok(Self::EndTransaction),
-                    // FenceBroker, UnfenceBroker, BrokerRegistrationChange, NoOp, ZkMigrationState,
-                    // RegisterController, UnregisterController
-                    7 | 8 | 17 | 20 | 21 | 27 | 29 => return Ok(Self::Other),
+                    // NoOp, RegisterController, UnregisterController
+                    20 | 27 | 29 => return Ok(Self::Other),
                     _ => return Err(unknown),
                 };
                 if reader.remaining() > 0 {
@@ -113,6 +111,10 @@ records! {
     Config: 4, reads 0 to 0, writes 0;
     /// A changed partition.
     PartitionChange: 5, reads 0 to 2, writes 1;
+    /// A broker was fenced, before Kafka 3.3.
+    FenceBroker: 7, reads 0 to 0, writes 0;
+    /// A broker was unfenced, before Kafka 3.3.
+    UnfenceBroker: 8, reads 0 to 0, writes 0;
     /// A topic was deleted.
     RemoveTopic: 9, reads 0 to 0, writes 0;
     DelegationToken: 10, reads 0 to 0, writes 0;
@@ -123,10 +125,14 @@ records! {
     ClientQuota: 14, reads 0 to 0, writes 0;
     /// The next block of producer ids.
     ProducerIds: 15, reads 0 to 0, writes 0;
+    /// The state of a registered broker has changed.
+    BrokerRegistrationChange: 17, reads 0 to 3, writes 0;
     /// An ACL.
     AccessControlEntry: 18, reads 0 to 0, writes 0;
     /// An ACL was deleted.
     RemoveAccessControlEntry: 19, reads 0 to 0, writes 0;
+    /// The phase of a migration from ZooKeeper.
+    ZkMigrationState: 21, reads 0 to 0, writes 0;
     /// A user's SCRAM credential was deleted.
     RemoveUserScramCredential: 22, reads 0 to 0, writes 0;
     /// The records up to the end of the transaction take effect together.
@@ -253,6 +259,20 @@ message! {
         pub directories: Option<Vec<Uuid>> [1+, tag 8],
     }
 
+    /// Type 7.
+    pub struct FenceBroker {
+        /// `node.id`.
+        pub broker_id: i32,
+        pub broker_epoch: i64,
+    }
+
+    /// Type 8.
+    pub struct UnfenceBroker {
+        /// `node.id`.
+        pub broker_id: i32,
+        pub broker_epoch: i64,
+    }
+
     /// Type 9.
     pub struct RemoveTopic {
         pub topic_id: TopicId,
@@ -322,6 +342,15 @@ message! {
         pub next_producer_id: i64,
     }
 
+    /// Type 17.
+    pub struct BrokerRegistrationChange {
+        /// `node.id`.
+        pub broker_id: i32,
+        pub broker_epoch: i64,
+        /// 1 if the broker was fenced, -1 if it was unfenced, and 0 for no change.
+        pub fenced: i8 [0+, tag 0],
+    }
+
     /// Type 18.
     pub struct AccessControlEntry {
         /// Identifies the ACL.
@@ -345,6 +374,12 @@ message! {
     pub struct RemoveAccessControlEntry {
         /// The id of the ACL.
         pub id: Uuid,
+    }
+
+    /// Type 21.
+    pub struct ZkMigrationState {
+        /// The value of Kafka's enum with the same name.
+        pub state: i8,
     }
 
     /// Type 22.

@@ -8,6 +8,7 @@
 //! | [`kraft`] | a cluster's metadata, as Kafka's log `__cluster_metadata` has it |
 //! | [`kraft_records`] | the format of the records in that log |
 //! | [`zookeeper`] | the same metadata, as older versions of Kafka keep it in ZooKeeper |
+//! | [`mode`] | which of the two has the current metadata of a broker that began with ZooKeeper |
 //! | [`replicas`] | how the logs in existing directories become the replicas of a cluster |
 //!
 //! Begin reading at [`kraft`], and then read [`replicas`].
@@ -18,5 +19,6 @@
 
 pub mod kraft;
 pub mod kraft_records;
+pub mod mode;
 pub mod replicas;
 pub mod zookeeper;

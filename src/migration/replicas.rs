@@ -52,6 +52,19 @@ struct Adopted {
     leader_epoch: i32,
 }
 
+/// The brokers of a cluster that is adopted.
+struct Brokers<'a> {
+    adopted: Vec<BrokerId>,
+    dead: &'a BTreeSet<BrokerId>,
+}
+
+impl Brokers<'_> {
+    /// Chooses `count` replicas for a partition that begins empty. The partitions of a topic take turns.
+    fn for_empty_partition(&self, index: usize, count: usize) -> Vec<BrokerId> {
+        self.adopted.iter().cycle().skip(index).take(count.min(self.adopted.len())).copied().collect()
+    }
+}
+
 /// Changes the metadata of a cluster so that it fits `logs`, the logs of the brokers in `incarnations`.
 /// Returns the differences that an operator should know. Topics with a partition without a log are left out.
 ///
@@ -62,10 +75,24 @@ pub fn adopt(
     logs: &ReplicaLogs,
     incarnations: &BTreeMap<BrokerId, Uuid>,
 ) -> Vec<Difference> {
+    adopt_without(backup, logs, incarnations, &BTreeSet::new())
+}
+
+/// Like [`adopt`], for a cluster whose `dead` brokers will never return. A partition that only they had begins
+/// empty on other brokers, so the other partitions of its topic come over. [`losses`] describes that.
+pub fn adopt_without(
+    backup: &mut Backup,
+    logs: &ReplicaLogs,
+    incarnations: &BTreeMap<BrokerId, Uuid>,
+    dead: &BTreeSet<BrokerId>,
+) -> Vec<Difference> {
     let image = backup.image();
+    let brokers = Brokers { adopted: incarnations.keys().copied().collect(), dead };
     let is_adopted = |broker: &BrokerId| incarnations.contains_key(broker);
-    let absent = brokers_with_replicas(&image).into_iter().filter(|broker| !is_adopted(broker));
+    let absent = brokers_with_replicas(&image).into_iter().filter(|id| !is_adopted(id) && !dead.contains(id));
     let mut differences: Vec<Difference> = absent.map(|broker| dropped_replicas(&image, broker)).collect();
+    differences.extend(losses(&image, dead));
+
     backup.retain(|key| match key {
         Key::BrokerLast(_)
         | Key::BrokerMeta(_)
@@ -81,7 +108,7 @@ pub fn adopt(
     }
     let mut left_out = BTreeSet::new();
     for topic in image.topics.values().filter(|topic| !topic.deleting) {
-        match adopt_topic(topic, logs, is_adopted, &mut differences) {
+        match adopt_topic(topic, logs, &brokers, &mut differences) {
             Ok(adopted) => put_topic(backup, &image, topic, adopted),
             Err(why) => {
                 left_out.insert(topic.name.clone());
@@ -97,6 +124,35 @@ pub fn brokers_with_replicas(image: &ClusterImage) -> BTreeSet<BrokerId> {
     let partitions =
         image.topics.values().filter(|topic| !topic.deleting).flat_map(|topic| &topic.partitions);
     partitions.flat_map(|partition| &partition.replicas).copied().collect()
+}
+
+/// Describes what a cluster loses if it goes on without the `dead` brokers.
+pub fn losses(image: &ClusterImage, dead: &BTreeSet<BrokerId>) -> Vec<Difference> {
+    let with_replicas = brokers_with_replicas(image);
+    let mut losses: Vec<Difference> =
+        dead.intersection(&with_replicas).map(|broker| dropped_replicas(image, *broker)).collect();
+
+    for topic in image.topics.values().filter(|topic| !topic.deleting) {
+        let lost = topic.partitions.iter().zip(0..).filter(|(partition, _)| is_only_on(partition, dead));
+        let lost = list(lost.map(|(_, index)| TopicPartition::new(topic.name.clone(), index)));
+        if lost.is_empty() {
+            continue;
+        }
+
+        let content = match topic.name.as_str() {
+            "__consumer_offsets" => "the committed offsets of the groups there are lost",
+            "__transaction_state" => {
+                "the transactions there are lost, and open ones hang until you abort them"
+            }
+            _ => "all records there are lost, and new ones begin at offset 0",
+        };
+        losses.push(Difference { what: lost, why: format!("only dead brokers had a replica: {content}") });
+    }
+    losses
+}
+
+fn is_only_on(partition: &PartitionImage, brokers: &BTreeSet<BrokerId>) -> bool {
+    !partition.replicas.is_empty() && partition.replicas.iter().all(|id| brokers.contains(id))
 }
 
 fn dropped_replicas(image: &ClusterImage, broker: BrokerId) -> Difference {
@@ -115,12 +171,22 @@ fn dropped_replicas(image: &ClusterImage, broker: BrokerId) -> Difference {
 fn adopt_topic(
     topic: &TopicImage,
     logs: &ReplicaLogs,
-    is_adopted: impl Fn(&BrokerId) -> bool,
+    brokers: &Brokers<'_>,
     differences: &mut Vec<Difference>,
 ) -> Result<Adopted, String> {
     let mut adopted = Adopted::default();
     for (partition, index) in topic.partitions.iter().zip(0..) {
         let Some(copies) = logs.get(&(topic.id, index)).filter(|copies| !copies.is_empty()) else {
+            if is_only_on(partition, brokers.dead) && !brokers.adopted.is_empty() {
+                // Clients ignore a leader whose epoch is below the one that they know.
+                adopted.leader_epoch =
+                    adopted.leader_epoch.max(partition.leader_epoch.get().saturating_add(1));
+                let replicas =
+                    brokers.for_empty_partition(adopted.assignment.len(), partition.replicas.len());
+                adopted.assignment.push(replicas);
+                continue;
+            }
+
             let replicas: Vec<String> = partition.replicas.iter().map(ToString::to_string).collect();
             return Err(format!(
                 "left out: partition {index} has no log in these directories, only on broker {}",
@@ -128,7 +194,7 @@ fn adopt_topic(
             ));
         };
         // A broker that stopped before the topic was created has no log yet.
-        let preferred = partition.replicas.iter().filter(|id| is_adopted(id));
+        let preferred = partition.replicas.iter().filter(|id| brokers.adopted.contains(id));
         let others = copies.keys().filter(|id| !partition.replicas.contains(id));
         let replicas: Vec<BrokerId> = preferred.chain(others).copied().collect();
         let (in_sync, why) = in_sync(partition, copies);
@@ -306,6 +372,37 @@ mod tests {
     fn broker_without_a_log_stays_a_replica() {
         let state = adopted_state(log(4, 0, 0), log(4, 1, 1));
         assert_eq!((state.replicas.len(), state.isr.len()), (3, 1));
+    }
+
+    /// Adopts broker 1, which has partition 0 of a topic. Only broker 2 had partition 1.
+    fn adopted_without(dead: &[i32]) -> (ClusterImage, Vec<String>) {
+        let id = TopicId::new(Uuid::from_u128(7)).unwrap();
+        let name = TopicName::new("t").unwrap();
+        let topic = TopicImage { id, name, mod_revision: 1, deleting: false, partitions: Vec::new() };
+        let assignment = vec![vec![BrokerId(1)], vec![BrokerId(2)]];
+        let mut backup = Backup::new(ClusterValue::new("c".to_owned(), 0), 1, 0);
+        put_topic(
+            &mut backup,
+            &ClusterImage::default(),
+            &topic,
+            Adopted { assignment, ..Adopted::default() },
+        );
+
+        let logs = [((id, 0), [(BrokerId(1), log(0, 5, 5))].into())].into();
+        let dead = dead.iter().copied().map(BrokerId).collect();
+        let differences = adopt_without(&mut backup, &logs, &[(BrokerId(1), Uuid::nil())].into(), &dead);
+        (backup.image(), differences.into_iter().map(|difference| difference.what).collect())
+    }
+
+    #[test]
+    fn partition_begins_empty_only_if_its_broker_is_known_to_be_dead() {
+        let (image, named) = adopted_without(&[2]);
+        assert_eq!(image.topic("t").unwrap().partition(1).unwrap().replicas, [BrokerId(1)]);
+        assert_eq!(named, ["broker 2", "t-1"]);
+
+        let (image, named) = adopted_without(&[]);
+        assert!(image.topic("t").is_none());
+        assert_eq!(named, ["broker 2", "topic t"]);
     }
 
     #[test]

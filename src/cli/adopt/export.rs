@@ -15,9 +15,8 @@ use ketcd_metadata::backup::Backup;
 use ketcd_migration::kraft::export::{Directories, Release, export};
 use ketcd_migration::replicas::brokers_with_replicas;
 
-use super::source::{
-    check_topic_ids, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories,
-};
+use super::source::mismatches::logs_without_topic_id;
+use super::source::{Brokers, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
 use crate::prelude::*;
 use crate::run::dev;
 
@@ -50,8 +49,10 @@ pub struct ExportArgs {
 
 /// Runs the command.
 pub async fn run(args: ExportArgs) -> Outcome {
-    let directories = read_directories(&args.directories, Depth::Quick)?;
-    check_topic_ids(&directories)?;
+    let directories = read_directories(&args.directories, Depth::Quick, Brokers::Stopped)?;
+    if let Some(error) = logs_without_topic_id(&directories).next() {
+        return Err(error);
+    }
     for directory in &directories {
         check(directory)?;
     }

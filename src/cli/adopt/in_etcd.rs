@@ -15,13 +15,14 @@
 //! 3. Each `--wait` finds its own incarnation in the confirmation. Only then does it write its broker's new
 //!    log directory.
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
-use ketcd_config::{self as config, BrokerConfig, Config, EtcdEndpoints};
+use ketcd_config::{self as config, Config, EtcdEndpoints};
 use ketcd_log::adopt::{is_unfinished, only_used_by_kafka};
 use ketcd_log::format::file_names::META_PROPERTIES;
 use ketcd_metadata::copy::{self, Purpose};
@@ -31,9 +32,9 @@ use ketcd_metadata::parts::PartLease;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
 use ketcd_node::options::etcd_servers;
 
-use super::new_directory::NewDirectory;
+use super::new_directory::NewDirectories;
 use super::part::{Joined, Part};
-use super::{AdoptArgs, old_directories};
+use super::{AdoptArgs, old_directories, start};
 use crate::config::refuse;
 use crate::prelude::*;
 use crate::signals::StopSignals;
@@ -127,13 +128,11 @@ fn failed(error: MetadataError) -> Error {
     Error::new(if is_unreachable { ErrorKind::Unreachable } else { ErrorKind::Failed }, error.to_string())
 }
 
-/// Runs `--wait`. Succeeds as soon as a broker may start on the new log directory `data`. It changes nothing
-/// if `data` is ready already, so it can run before each start of the broker.
-pub async fn wait(args: &AdoptArgs, data: &Path) -> Outcome {
+/// Runs `--wait`. Succeeds as soon as a broker may start on the new log directories. It changes nothing if
+/// they are ready already, so it can run before each start of the broker.
+pub async fn wait(args: &AdoptArgs) -> Outcome {
     let old = find_directories(&args.directories)?;
-    if read::exists(&data.join(META_PROPERTIES)) && !is_unfinished(data) {
-        old_directories::check_adopted(data, &old)?;
-        message!("{} is ready", data.display());
+    if is_ready(&args.data, &old)? {
         return Ok(());
     }
 
@@ -141,7 +140,7 @@ pub async fn wait(args: &AdoptArgs, data: &Path) -> Outcome {
     let mut signals = StopSignals::new()?;
     let mut etcd = Etcd::new(args)?;
     let result = tokio::select! {
-        result = adopt_when_confirmed(args, &old, data, &mut etcd) => result,
+        result = adopt_when_confirmed(args, &old, &mut etcd) => result,
         signal = signals.recv() => Err(Error::failure(format!("{signal}: stopped"))),
     };
 
@@ -151,8 +150,22 @@ pub async fn wait(args: &AdoptArgs, data: &Path) -> Outcome {
     result
 }
 
+/// Whether the `new` directories are finished already. Fails if they were not made from the `old` ones as
+/// those are now.
+pub fn is_ready(new: &[PathBuf], old: &[PathBuf]) -> Outcome<bool> {
+    // The first directory is finished last.
+    let Some(data) = new.first() else { return Ok(false) };
+    if !read::exists(&data.join(META_PROPERTIES)) || is_unfinished(data) {
+        return Ok(false);
+    }
+
+    new.iter().try_for_each(|data| old_directories::check_adopted(data, old))?;
+    message!("{} is ready", data.display());
+    Ok(true)
+}
+
 /// Returns Kafka's log directories among `paths` and their direct subdirectories.
-fn find_directories(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
+pub fn find_directories(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     let mut found = Vec::new();
     for path in paths {
         let entries = read::directory(path).map_err(|error| Error::cannot_read(path, &error))?;
@@ -163,8 +176,8 @@ fn find_directories(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
 }
 
 /// Publishes the part for Kafka's log directories `old`, waits for the confirmation, and then writes the new
-/// log directory `data`.
-async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], data: &Path, etcd: &mut Etcd) -> Outcome {
+/// log directories.
+async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], etcd: &mut Etcd) -> Outcome {
     if old.is_empty() {
         // There is nothing to adopt, but wait anyway: a broker that started on an empty etcd would create a
         // new cluster.
@@ -172,12 +185,13 @@ async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], data: &Path, et
         return etcd.until_cluster_exists(None).await.map(drop);
     }
 
-    let plan = args.plan(old, data).await?;
+    let plan = args.plan(old).await?;
     let part = Part::of(&plan);
-    check_broker_settings(etcd.config.broker(), part.broker, data)?;
+    start::check_node_id(etcd.config.broker(), part.broker)?;
+    start::check_log_dirs(etcd.config.broker(), &args.data)?;
     etcd.until_confirmed(&part).await?;
 
-    let mut new = NewDirectory::take(old, data)?;
+    let mut new = NewDirectories::take(old, &args.data)?;
     let copied = new.add_logs(&plan).await?;
     new.finish()?;
     message!("Done; {} were copied. The old directories are unchanged.", words::bytes(copied));
@@ -188,22 +202,12 @@ async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], data: &Path, et
     Ok(())
 }
 
-/// Fails if ketcd's settings `keys` have another id than `broker`, or lack `data` in `log.dirs`. The broker
-/// would then not serve the new directory.
-fn check_broker_settings(keys: &BrokerConfig, broker: BrokerId, data: &Path) -> Outcome {
-    if let Some(id) = keys.node_id.filter(|id| *id != broker) {
-        return Err(Error::failure(format!(
-            "the directories are those of broker {broker}, but node.id is {id}"
-        ))
-        .help("brokers keep their ids: set node.id, for example to {100+ordinal} in a pod"));
-    }
-
-    let absolute = |path: &Path| std::path::absolute(path).ok();
-    if !keys.log_dirs.iter().any(|directory| absolute(directory) == absolute(data)) {
-        return Err(Error::failure("ketcd's log.dirs does not name the new directory")
-            .help(format!("set log.dirs={}", data.display())));
-    }
-    Ok(())
+/// Says how to go on without these brokers.
+pub fn without_broker_help(brokers: &BTreeSet<BrokerId>) -> String {
+    format!(
+        "if the logs are lost for good, see what the cluster loses with --without-broker {}",
+        words::list(brokers)
+    )
 }
 
 /// Runs `--join`: merges the published parts, and prints a summary. With `--yes`, it writes the cluster's
@@ -225,13 +229,13 @@ pub async fn join(args: &AdoptArgs) -> Outcome {
 
     let help = "each broker needs a running `ketcd adopt --wait`; in a pod, see why it has none: kubectl \
         logs POD -c adopt";
-    let joined = Joined::of(&parts).map_err(|error| error.at(prefix).help(help))?;
+    let joined = Joined::of(&parts, args.dead_brokers()).map_err(|error| error.at(prefix).help(help))?;
     if !joined.absent.is_empty() {
         let why = format!("these brokers have replicas, but no part yet: {}", words::list(&joined.absent));
-        return Err(Error::failure(why).help(help));
+        return Err(Error::failure(why).help(help).help(without_broker_help(&joined.absent)));
     }
 
-    joined.summary.print(Path::new(prefix), args.output)?;
+    joined.summary.print(&[prefix], args.output)?;
     if args.is_confirmed() {
         copy::write(&stored, &joined.metadata, Purpose::Move).await.map_err(failed)?;
         message!("Done. Each part now writes its new directory.");

@@ -4,8 +4,13 @@
 //! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the
 //! first file is written.
 //!
-//! Read first: [`source`] (what is there), then [`plan`] (what is imported), then [`new_directory`].
+//! Read first: [`adoption`] (the steps), [`source`] (what is there), [`plan`] (what is imported), and
+//! [`new_directory`] (how it is written). [`check`] runs the same steps while Kafka still runs.
 
+mod adoption;
+mod check;
+mod disks;
+mod dynamic;
 pub mod export;
 mod in_etcd;
 mod new_directory;
@@ -14,30 +19,40 @@ mod part;
 mod plan;
 mod settings;
 mod source;
+mod start;
 mod summary;
 mod zookeeper;
 
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
 use ketcd_base::sys::files::read;
+use ketcd_base::types::BrokerId;
 use ketcd_base::types::words::bytes;
+use ketcd_config::LoadOptions;
 use ketcd_log::adopt::Depth;
+use ketcd_metadata::keys::Keys;
+use ketcd_migration::replicas::brokers_with_replicas;
 
-use self::new_directory::NewDirectory;
+use self::adoption::Adoption;
+use self::new_directory::NewDirectories;
 use self::plan::Plan;
-use self::settings::SettingsArgs;
-use self::source::{SourceCluster, SourceKind};
+use self::settings::{BothSettings, SettingsArgs};
+use self::start::Start;
 use self::summary::Summary;
-use self::zookeeper::ZooKeeperArgs;
+use self::zookeeper::{ZooKeeperAccess, ZooKeeperArgs};
 use super::prelude::*;
 
 /// Options of `ketcd adopt`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 Examples:
+  ketcd adopt --check --kafka-config server.properties -c ketcd.toml   # while Kafka runs
   ketcd adopt /var/lib/kafka/data --data ./ketcd-data        # only prints what would happen
   ketcd adopt /var/lib/kafka/data --data ./ketcd-data --zookeeper zk-1:2181,zk-2:2181/kafka --yes
   ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster --yes
+  # A broker with two disks:
+  ketcd adopt /disk-1/kafka /disk-2/kafka --data /disk-1/ketcd,/disk-2/ketcd --yes
   # One of several machines, with a check of the settings:
   ketcd adopt /srv/kafka --data /srv/ketcd --part --kafka-config server.properties -c ketcd.toml
 
@@ -50,18 +65,15 @@ pub struct AdoptArgs {
     #[arg(value_name = "DIR|FILE", required_unless_present_any = ["join", "remove_old", "check"])]
     directories: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist; for several brokers it gets a directory
-    /// node-ID for each
-    #[arg(long, value_name = "NEW", required_unless_present_any = ["join", "check"])]
-    data: Option<PathBuf>,
+    /// node-ID for each. For several disks, name one on each, separated by commas
+    #[arg(long, value_name = "NEW", value_delimiter = ',', required_unless_present_any = ["join", "check"])]
+    data: Vec<PathBuf>,
     /// Do it; without this option, only the plan is printed
     #[arg(long)]
     yes: bool,
-    /// Only compare the settings with --kafka-config, and try to read ZooKeeper; Kafka may still run
-    #[arg(
-        long,
-        requires = "kafka_config",
-        conflicts_with_all = ["directories", "data", "yes", "part", "wait", "join", "remove_old"]
-    )]
+    /// While Kafka still runs, check all that the adoption and a broker's start will check; DIR is optional
+    /// [default: the directories in --kafka-config]
+    #[arg(long, requires = "kafka_config", conflicts_with_all = ["yes", "join", "remove_old"])]
     check: bool,
     /// Adopt only this machine's broker, and describe its logs in the file ketcd-part
     #[arg(long)]
@@ -73,6 +85,15 @@ pub struct AdoptArgs {
     /// Print the plan for all brokers that wait because of --wait; with --yes, confirm it
     #[arg(long, conflicts_with_all = ["directories", "data", "part", "wait", "cluster", "kafka_config"])]
     join: bool,
+    /// Go on without a broker that is dead for good; partitions that only it had begin empty (repeatable)
+    #[arg(
+        long,
+        value_name = "ID",
+        value_delimiter = ',',
+        value_parser = clap::value_parser!(i32).range(0..),
+        conflicts_with = "remove_old"
+    )]
+    without_broker: Vec<i32>,
     /// Free disk space: delete Kafka's copies of the logs that were adopted into NEW
     #[arg(long, conflicts_with_all = ["directories", "part", "wait", "join"])]
     remove_old: bool,
@@ -92,20 +113,25 @@ pub struct AdoptArgs {
 }
 
 impl AdoptArgs {
-    /// Reads and checks the old cluster, and prints the plan.
-    async fn plan(&self, directories: &[PathBuf], data: &Path) -> Outcome<Plan> {
-        let zookeeper = self.zookeeper.read(directories, self.settings.kafka_config.as_deref()).await?;
-        let depth = if self.verify { Depth::EveryBatch } else { Depth::Quick };
-        let mut original = SourceCluster::read(directories, depth, zookeeper)?;
-        if original.system != SourceKind::Ketcd {
-            original.differences.extend(self.settings.check(&original.metadata)?);
-        }
-        if self.verify {
-            original.verify()?;
-        }
+    fn adoption(&self) -> Outcome<Adoption> {
+        Ok(Adoption {
+            old: self.directories.clone(),
+            dead: self.dead_brokers(),
+            depth: if self.verify { Depth::EveryBatch } else { Depth::Quick },
+            settings: self.settings.read()?,
+            zookeeper: self.zookeeper.access(self.settings.kafka_config.as_deref()),
+        })
+    }
 
-        let plan = Plan::new(original, data, self.part || self.wait)?;
-        Summary::of(&plan).print(data, self.output)?;
+    fn dead_brokers(&self) -> BTreeSet<BrokerId> {
+        self.without_broker.iter().copied().map(BrokerId).collect()
+    }
+
+    /// Reads and checks the cluster in the `old` directories, and prints the plan.
+    async fn plan(&self, old: &[PathBuf]) -> Outcome<Plan> {
+        let adoption = Adoption { old: old.to_vec(), ..self.adoption()? };
+        let plan = adoption.plan(&self.data, self.part || self.wait).await?;
+        Summary::of(&plan).print(&self.data, self.output)?;
         Ok(plan)
     }
 
@@ -121,40 +147,66 @@ impl AdoptArgs {
 
 /// Runs the command.
 pub async fn run(args: AdoptArgs) -> Outcome {
-    match &args.data {
-        None if args.check => check(&args).await,
-        None => in_etcd::join(&args).await,
-        Some(data) if args.remove_old => old_directories::remove(data, args.yes),
-        Some(data) if args.wait => in_etcd::wait(&args, data).await,
-        Some(data) if args.directories.iter().all(|path| read::is_file(path)) => {
-            part::join_files(&args, data).await
-        }
-        Some(data) => adopt(&args, data).await,
+    if args.check {
+        check::run(&args).await
+    } else if args.join {
+        in_etcd::join(&args).await
+    } else if args.remove_old {
+        old_directories::remove(&args.data, args.yes)
+    } else if args.wait {
+        in_etcd::wait(&args).await
+    } else if args.directories.iter().all(|path| read::is_file(path)) {
+        part::join_files(&args).await
+    } else {
+        adopt(&args).await
     }
 }
 
-async fn check(args: &AdoptArgs) -> Outcome {
-    args.settings.print_check(args.output)?;
-    args.zookeeper.check(args.settings.kafka_config.as_deref()).await
-}
-
-async fn adopt(args: &AdoptArgs, data: &Path) -> Outcome {
-    let plan = args.plan(&args.directories, data).await?;
+async fn adopt(args: &AdoptArgs) -> Outcome {
+    let plan = args.plan(&args.directories).await?;
     if !args.is_confirmed() {
         return Ok(());
     }
 
-    let mut new = NewDirectory::take(&args.directories, data)?;
+    let mut new = NewDirectories::take(&args.directories, &args.data)?;
     let copied = new.add_logs(&plan).await?;
-    if args.part {
-        part::write_file(&plan, data)?;
+    let next = if args.part {
+        part::write_file(&plan, new.first())?
     } else {
-        new.add_store(&plan.metadata, &args.cluster).await?;
-    }
+        new.add_store(&plan.metadata, Keys::of_cluster(&args.cluster)).await?;
+        format!("Start it: {}", plan.start_command())
+    };
     new.finish()?;
 
     let copied = if copied > 0 { format!("; {} were copied", bytes(copied)) } else { String::new() };
-    let next = if args.part { part::next_step(data) } else { format!("Start it: {}", plan.start_command()) };
     message!("Done{copied}. The old directories are unchanged. {next}");
     Ok(())
+}
+
+/// Adopts a Kafka cluster of one broker from its `old` log directories, for a broker that will start with
+/// `options` and an embedded etcd. `options` count as Kafka's settings too, and their `log.dirs` are `new`.
+pub async fn adopt_single_broker(options: &LoadOptions, old: &[PathBuf], new: &[PathBuf]) -> Outcome {
+    let start = Start::check(options).await?;
+    let adoption = Adoption {
+        old: old.to_vec(),
+        dead: BTreeSet::new(),
+        depth: Depth::Quick,
+        settings: BothSettings::same(options),
+        zookeeper: ZooKeeperAccess::of_container(options),
+    };
+    let plan = adoption.plan(new, false).await?;
+
+    let others = &brokers_with_replicas(&plan.original.metadata.image()) - &plan.original.brokers;
+    if !others.is_empty() {
+        let why = format!("this Kafka has other brokers with replicas: {}", words::list(others));
+        return Err(Error::failure(why).help("adopt such a cluster with `ketcd adopt`: docs/migration.md"));
+    }
+    let keys = start.config.broker();
+    plan.brokers().try_for_each(|broker| start::check_node_id(keys, broker))?;
+    output::messages(&Summary::of(&plan).text(new));
+
+    let mut directories = NewDirectories::take(old, new)?;
+    directories.add_logs(&plan).await?;
+    directories.add_store(&plan.metadata, Keys::under(&keys.etcd.prefix)).await?;
+    directories.finish()
 }

@@ -1,5 +1,5 @@
-//! Writes the new directory. It is marked as unfinished until all is on the disk, so an interrupted adoption
-//! can be repeated.
+//! Writes the new directories. They are marked as unfinished until all is on the disk, so an interrupted
+//! adoption can be repeated.
 
 use std::io;
 use std::path::{Path, PathBuf};
@@ -9,7 +9,7 @@ use ketcd_base::sys::files::owner::create_for_owner_of;
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_embedded_etcd::{self as embedded_etcd, EmbeddedEtcd, EmbeddedOptions};
-use ketcd_log::adopt::{Target, is_unfinished, mark_unfinished};
+use ketcd_log::adopt::{Target, directory_id, directory_ids_of_broker, is_unfinished, mark_unfinished};
 use ketcd_log::format::file_names::{CANARY, META_PROPERTIES};
 use ketcd_metadata::backup::{self, Backup};
 use ketcd_metadata::copy::{self, Purpose};
@@ -18,6 +18,7 @@ use ketcd_metadata::keys::Keys;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
 use uuid::Uuid;
 
+use super::disks::is_on_same_mount;
 use super::old_directories;
 use super::plan::Plan;
 use crate::log::lock_to_change;
@@ -28,27 +29,42 @@ const LOCK: &str = ".lock";
 /// The entries that an unused directory may contain.
 const UNUSED: [&str; 3] = ["lost+found", LOCK, "meta.properties.tmp"];
 
-/// The locked directory. If it is dropped before [`NewDirectory::finish`], it is emptied again.
-pub struct NewDirectory {
-    volume: Arc<Volume>,
-    /// The log directories, each with the incarnation of its broker.
-    targets: Vec<(Target, Uuid)>,
+/// The directories of `--data`, locked. If this is dropped before [`NewDirectories::finish`], they are emptied
+/// again.
+pub struct NewDirectories {
+    /// The first directory gets the metadata. Each has the path that the user has named.
+    roots: Vec<(PathBuf, Arc<Volume>)>,
+    /// The log directories of each broker, with its incarnation.
+    brokers: Vec<(Vec<Target>, Uuid)>,
     is_finished: bool,
-    _lock: DirectoryLock,
+    _locks: Vec<DirectoryLock>,
 }
 
-impl NewDirectory {
-    /// Creates the directory and locks it. Another adoption may have written it since the plan was made.
-    pub fn take(old: &[PathBuf], data: &Path) -> Outcome<Self> {
-        let failed = |error: io::Error| Error::cannot_write(data, &error);
-        create_for_owner_of(old.first().map_or(data, PathBuf::as_path), data).map_err(failed)?;
-        let lock = lock_to_change(data)?;
-        check_unused(data)?;
-        old.iter().try_for_each(|path| check_readable(path, data))?;
+impl NewDirectories {
+    /// Creates the `new` directories and locks them. Another adoption may have written them since the plan was
+    /// made.
+    pub fn take(old: &[PathBuf], new: &[PathBuf]) -> Outcome<Self> {
+        // ORDER: with the first lock, root continues as a user who may be unable to create the others.
+        for data in new {
+            let like = old.iter().find(|old| is_on_same_mount(old, data)).or(old.first()).unwrap_or(data);
+            create_for_owner_of(like, data).map_err(|error| Error::cannot_write(data, &error))?;
+        }
+        let locks = new.iter().map(|data| lock_to_change(data)).collect::<Outcome<_>>()?;
+        check_unused(new)?;
 
-        let volume = Volume::open(data).map_err(failed)?;
-        empty(&volume).and_then(|()| mark_unfinished(&volume)).map_err(failed)?;
-        Ok(Self { volume, targets: Vec::new(), is_finished: false, _lock: lock })
+        // ORDER: the first directory proves that the others belong to an interrupted attempt.
+        let mut roots = Vec::new();
+        for data in new.iter().rev() {
+            old.iter().try_for_each(|path| check_readable(path, data))?;
+            let volume = start_again(data).map_err(|error| Error::cannot_write(data, &error))?;
+            roots.insert(0, (data.clone(), volume));
+        }
+        Ok(Self { roots, brokers: Vec::new(), is_finished: false, _locks: locks })
+    }
+
+    /// The directory that gets the metadata.
+    pub fn first(&self) -> &Path {
+        self.roots.first().map(|(path, _)| path).expect("--data names a directory")
     }
 
     /// Returns how many bytes were copied.
@@ -58,34 +74,40 @@ impl NewDirectory {
         let mut done = 0;
         let mut copied = 0;
         for broker in plan.brokers() {
-            let path = plan.directory_of(broker);
-            let failed = |error: io::Error| Error::cannot_write(&path, &error);
-            let mut target =
-                Target::create(&path, broker, Some(plan.original.cluster_id.clone())).map_err(failed)?;
-            for (source, log) in plan.logs_of(broker) {
-                copied += target.add(source, log).map_err(failed)?;
-                done += 1;
-                progress.show(|| format!("{done} of {total} logs taken over"));
-                // The caller may be waiting for a signal.
-                tokio::task::yield_now().await;
-            }
+            let mut targets = Vec::new();
+            for path in plan.disks.log_dirs(broker) {
+                let failed = |error: io::Error| Error::cannot_write(&path, &error);
+                let cluster_id = Some(plan.original.cluster_id.clone());
+                let mut target = Target::create(&path, broker, cluster_id).map_err(failed)?;
+                let logs = plan.logs_of(broker);
+                for (source, log) in
+                    logs.filter(|(old, _)| plan.disks.log_dir_for(old).as_ref() == Some(&path))
+                {
+                    copied += target.add(source, log).map_err(failed)?;
+                    done += 1;
+                    progress.show(|| format!("{done} of {total} logs taken over"));
+                    // The caller may be waiting for a signal.
+                    tokio::task::yield_now().await;
+                }
 
-            old_directories::record(plan, broker).map_err(failed)?;
-            self.targets.push((target, plan.incarnation(broker)));
+                old_directories::record(plan, broker, &path).map_err(failed)?;
+                targets.push(target);
+            }
+            self.brokers.push((targets, plan.incarnation(broker)));
         }
         Ok(copied)
     }
 
     /// Writes the metadata into a new embedded etcd.
-    pub async fn add_store(&self, metadata: &Backup, cluster: &str) -> Outcome {
-        let path = self.volume.root().join(embedded_etcd::FILE_NAME);
+    pub async fn add_store(&self, metadata: &Backup, keys: Keys) -> Outcome {
+        let path = self.first().join(embedded_etcd::FILE_NAME);
         let failed = |error: anyhow::Error| Error::failure(format!("{error:#}")).at(path.display());
         let options = EmbeddedOptions { path: Some(path.clone()), ..EmbeddedOptions::default() };
         let store = EmbeddedEtcd::start(options).await.map_err(|error| failed(error.into()))?;
 
         let connection = ConnectionOptions::new(vec![store.endpoint()]);
         let written: Result<_, MetadataError> = async {
-            let stored = StoredCluster::new(connection, Keys::of_cluster(cluster))?;
+            let stored = StoredCluster::new(connection, keys)?;
             copy::write(&stored, metadata, Purpose::Move).await
         }
         .await;
@@ -94,38 +116,47 @@ impl NewDirectory {
     }
 
     pub fn finish(mut self) -> Outcome {
-        let failed = |error: io::Error| Error::cannot_write(self.volume.root(), &error);
-        for (target, incarnation) in self.targets.drain(..) {
-            target.finish(incarnation).map_err(failed)?;
+        for (targets, incarnation) in std::mem::take(&mut self.brokers) {
+            Target::finish_all(targets, incarnation)
+                .map_err(|error| Error::cannot_write(self.first(), &error))?;
         }
 
-        // The directory of a single broker has replaced the mark.
-        if is_unfinished(self.volume.root()) {
-            self.volume
+        // The log directories of a single broker have replaced the mark.
+        for (path, volume) in self.roots.iter().rev().filter(|(path, _)| is_unfinished(path)) {
+            volume
                 .remove_file(META_PROPERTIES)
-                .and_then(|()| self.volume.sync_directory(""))
-                .map_err(failed)?;
+                .and_then(|()| volume.sync_directory(""))
+                .map_err(|error| Error::cannot_write(path, &error))?;
         }
         self.is_finished = true;
         Ok(())
     }
 }
 
-impl Drop for NewDirectory {
+impl Drop for NewDirectories {
     fn drop(&mut self) {
         if self.is_finished {
             return;
         }
 
-        match empty(&self.volume).and_then(|()| self.volume.remove_file(LOCK)) {
-            Ok(()) => message!("everything that was written is removed again"),
-            Err(error) => message!("remove {} yourself: {error}", self.volume.root().display()),
+        let mut is_removed = true;
+        for (path, volume) in self.roots.iter().rev() {
+            // ORDER: the mark allows the next attempt to remove the rest.
+            let removed = remove_content(volume).and_then(|()| volume.remove_file(META_PROPERTIES));
+            if let Err(error) = removed.and_then(|()| volume.remove_file(LOCK)) {
+                message!("remove {} yourself: {error}", path.display());
+                is_removed = false;
+            }
+        }
+        if is_removed {
+            message!("everything that was written is removed again");
         }
     }
 }
 
-/// By now, root has become the owner of the new directory.
-fn check_readable(old: &Path, data: &Path) -> Outcome {
+/// Fails if this process may not read the directory `old`. If root runs the command, the process has become
+/// the owner of the new directory `data` by now.
+pub fn check_readable(old: &Path, data: &Path) -> Outcome {
     match read::directory(old) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             Err(Error::failure("the owner of the new directory may not read the old one")
@@ -140,18 +171,40 @@ fn check_readable(old: &Path, data: &Path) -> Outcome {
     }
 }
 
-fn empty(volume: &Volume) -> io::Result<()> {
+/// Marks a directory as unfinished, and removes what an interrupted attempt has left in it.
+fn start_again(data: &Path) -> io::Result<Arc<Volume>> {
+    let volume = Volume::open(data)?;
+    // On a disk that the last attempt has filled, there is no room to write the mark again.
+    if !is_unfinished(data) {
+        mark_unfinished(&volume)?;
+    }
+    remove_content(&volume)?;
+    Ok(volume)
+}
+
+/// Removes all but the lock and `meta.properties`.
+fn remove_content(volume: &Volume) -> io::Result<()> {
     for entry in volume.list("")?.unwrap_or_default() {
         if !["lost+found", LOCK, META_PROPERTIES].contains(&entry.name.as_str()) {
             volume.remove(&entry.name)?;
         }
     }
-    // ORDER: the mark allows the next attempt to remove the rest.
-    volume.remove_file(META_PROPERTIES)
+    Ok(())
 }
 
-/// Accepts what an interrupted adoption has left, unless a broker has run on a part of it.
-pub fn check_unused(data: &Path) -> Outcome {
+/// Fails unless the `new` directories are empty or absent. Accepts what an interrupted adoption has left,
+/// unless a broker has run on a part of it.
+pub fn check_unused(new: &[PathBuf]) -> Outcome {
+    // An adoption finishes its first directory last. Until then, the others belong to the attempt.
+    let interrupted = new.first().filter(|first| is_unfinished(first));
+    let of_attempt = interrupted.map(|first| directory_ids_of_broker(first)).unwrap_or_default();
+    let is_of_attempt =
+        |data: &Path| directory_id(data).is_some_and(|id| of_attempt.contains(&id)) && !was_served(data);
+
+    new.iter().filter(|data| !is_of_attempt(data)).try_for_each(|data| check_one_unused(data))
+}
+
+fn check_one_unused(data: &Path) -> Outcome {
     let refused = |why: &str| Error::failure(why).at(data.display()).help("name a new directory: --data NEW");
     if !read::exists(data) {
         return Ok(());

@@ -6,20 +6,25 @@ use std::path::{Path, PathBuf};
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_base::types::BrokerId;
-use ketcd_log::adopt::OldDirectory;
+use ketcd_log::adopt::{OldDirectory, directory_id, directory_ids_of_broker};
 use ketcd_metadata::backup;
 
 use super::plan::Plan;
 use crate::prelude::*;
 
-/// Describes them in the new directory of a broker.
-pub fn record(plan: &Plan, broker: BrokerId) -> io::Result<()> {
+/// Describes in the new log directory `new` the old directories whose logs it has got. The first log directory
+/// of a broker also describes the old directories without logs.
+pub fn record(plan: &Plan, broker: BrokerId, new: &Path) -> io::Result<()> {
+    let first = plan.disks.log_dirs(broker).into_iter().next();
     let mut directories = Vec::new();
-    for path in plan.original.directories_of(broker).map(|directory| directory.path()) {
-        let here = plan.logs().filter(|(directory, _)| directory.path() == path);
-        directories.push(OldDirectory::new(path, here.map(|(_, log)| log.partition.to_string()).collect())?);
+    for old in plan.original.directories_of(broker) {
+        if plan.disks.log_dir_for(old).or_else(|| first.clone()).as_deref() == Some(new) {
+            let here = plan.logs().filter(|(directory, _)| directory.path() == old.path());
+            let logs = here.map(|(_, log)| log.partition.to_string()).collect();
+            directories.push(OldDirectory::new(old.path(), logs)?);
+        }
     }
-    OldDirectory::write_all(&directories, &plan.directory_of(broker))
+    OldDirectory::write_all(&directories, new)
 }
 
 fn recorded(data: &Path) -> Outcome<Option<Vec<OldDirectory>>> {
@@ -56,23 +61,24 @@ pub fn check_adopted(data: &Path, present: &[PathBuf]) -> Outcome {
 }
 
 /// Runs `--remove-old`. The logs that were left out stay.
-pub fn remove(data: &Path, is_confirmed: bool) -> Outcome {
-    let refused = |why: &str| Error::failure(why).at(data.display());
-    let directories = recorded(data)?.ok_or_else(|| {
-        refused("no adoption has written this log directory").help("name the log.dirs of one broker")
-    })?;
-    if !read::exists(&data.join(backup::FILE_NAME)) {
-        return Err(refused("no broker has served this directory yet")
-            .help("start it, and check: ketcd cluster health"));
+pub fn remove(new: &[PathBuf], is_confirmed: bool) -> Outcome {
+    check_served(new)?;
+
+    // ORDER: all directories are checked before the first is deleted, because Kafka needs them together.
+    let mut directories = Vec::new();
+    for data in new {
+        for old in recorded(data)?.unwrap_or_default() {
+            let lock = DirectoryLock::take_to_read(&old.path)
+                .map_err(|error| Error::cannot_write(&old.path, &error))?;
+            let lock =
+                lock.ok_or_else(|| Error::failure("a broker uses this directory").at(old.path.display()))?;
+            check_unchanged(&old, data)?;
+            directories.push((old, lock));
+        }
     }
 
-    for old in &directories {
+    for (old, _) in &directories {
         let failed = |error: io::Error| Error::cannot_write(&old.path, &error);
-        let lock = DirectoryLock::take_to_read(&old.path).map_err(failed)?;
-        let _lock =
-            lock.ok_or_else(|| Error::failure("a broker uses this directory").at(old.path.display()))?;
-        check_unchanged(old, data)?;
-
         let logs: Vec<&String> = old.logs.iter().filter(|name| read::exists(&old.path.join(name))).collect();
         message!("{}: {} to delete", old.path.display(), count(logs.len(), "log"));
         if is_confirmed {
@@ -90,5 +96,28 @@ pub fn remove(data: &Path, is_confirmed: bool) -> Outcome {
             "Nothing was deleted. Add --yes, and the old broker cannot return."
         }
     );
+    Ok(())
+}
+
+/// Fails unless `new` are adopted log directories of one broker, and that broker has served them.
+fn check_served(new: &[PathBuf]) -> Outcome {
+    let is_served = |data: &&PathBuf| read::exists(&data.join(backup::FILE_NAME));
+    // Only the first of a broker's log directories has that file.
+    let together: Vec<_> =
+        new.iter().filter(is_served).flat_map(|data| directory_ids_of_broker(data)).collect();
+
+    for data in new {
+        let refused = |why: &str| Error::failure(why).at(data.display());
+        if recorded(data)?.is_none() {
+            return Err(
+                refused("no adoption has written this log directory").help("name the log.dirs of one broker")
+            );
+        }
+        if !is_served(&data) && !directory_id(data).is_some_and(|id| together.contains(&id)) {
+            return Err(refused("no broker has served this directory yet")
+                .help("start it, and check: ketcd cluster health")
+                .help("if the broker has several log directories, name all of them: --data NEW,NEW"));
+        }
+    }
     Ok(())
 }

@@ -8,12 +8,14 @@ use std::path::Path;
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::types::{BrokerId, TopicId, checksum};
 use ketcd_metadata::backup::Backup;
+use ketcd_metadata::keys::Keys;
 use ketcd_migration::replicas::{self, Difference, ReplicaLog, brokers_with_replicas};
 use serde::Deserialize;
 use uuid::Uuid;
 
 use super::AdoptArgs;
-use super::new_directory::NewDirectory;
+use super::adoption::check_not_dead;
+use super::new_directory::NewDirectories;
 use super::plan::{Plan, found_logs, replica_logs};
 use super::source::SourceKind;
 use super::summary::{BrokerSummary, Summary};
@@ -40,6 +42,9 @@ pub struct Part {
     summary: Option<BrokerSummary>,
     #[serde(default)]
     differences: Vec<Difference>,
+    /// The brokers that `--without-broker` has named for this part.
+    #[serde(default)]
+    dead: BTreeSet<BrokerId>,
 }
 
 impl Part {
@@ -56,6 +61,7 @@ impl Part {
             metadata: original.metadata.clone(),
             summary: Some(BrokerSummary::of(plan, broker)),
             differences: plan.differences.clone(),
+            dead: plan.dead.clone(),
         }
     }
 
@@ -90,13 +96,14 @@ impl Part {
 pub struct Joined {
     pub metadata: Backup,
     pub summary: Summary,
-    /// The brokers that have replicas, but no part.
+    /// The brokers that have replicas but no part, and are not known to be dead.
     pub absent: BTreeSet<BrokerId>,
 }
 
 impl Joined {
-    /// Compares the replicas.
-    pub fn of(parts: &[Part]) -> Outcome<Self> {
+    /// Compares the replicas. The cluster goes on without the `dead` brokers, and without those that a part
+    /// names as dead.
+    pub fn of(parts: &[Part], mut dead: BTreeSet<BrokerId>) -> Outcome<Self> {
         let newest =
             parts.iter().max_by_key(|part| part.age).ok_or_else(|| Error::failure("there is no part yet"))?;
         let mut brokers = BTreeMap::new();
@@ -110,54 +117,57 @@ impl Joined {
             }
         }
 
+        dead.extend(parts.iter().flat_map(|part| &part.dead));
+        check_not_dead(brokers.keys().copied(), &dead)?;
+
         let mut metadata = newest.metadata.clone();
         let before = metadata.image();
         let found = parts.iter().flat_map(|part| part.logs.iter().copied());
         let logs = replica_logs(newest.system, found, &before, &brokers);
-        let mut differences = replicas::adopt(&mut metadata, &logs, &brokers);
+        let mut differences = replicas::adopt_without(&mut metadata, &logs, &brokers, &dead);
+        differences.extend(parts.iter().flat_map(|part| &part.differences).cloned());
         let mut seen = BTreeSet::new();
-        let of_parts = parts.iter().flat_map(|part| &part.differences);
-        differences.extend(of_parts.filter(|one| seen.insert((&one.what, &one.why))).cloned());
+        differences.retain(|one| seen.insert((one.what.clone(), one.why.clone())));
 
         let summaries = parts.iter().filter_map(|part| part.summary.clone()).collect();
         let summary =
             Summary::new(&newest.cluster_id, newest.system, &metadata.image(), summaries, differences);
         let mut absent = brokers_with_replicas(&before);
-        absent.retain(|broker| !brokers.contains_key(broker));
+        absent.retain(|broker| !brokers.contains_key(broker) && !dead.contains(broker));
         Ok(Self { metadata, summary, absent })
     }
 }
 
-pub fn write_file(plan: &Plan, data: &Path) -> Outcome {
+/// Writes the part into the directory `data`. Returns what the operator should do next.
+pub fn write_file(plan: &Plan, data: &Path) -> Outcome<String> {
     let path = data.join(FILE_NAME);
     let failed = |error| Error::cannot_write(&path, &error);
     small_file::create_directory_of(&path).map_err(failed)?;
 
     // It contains the SCRAM credentials of users.
-    small_file::replace_secret(&path, &Part::of(plan).encode()?).map_err(failed)
-}
-
-/// What to do after [`write_file`].
-pub fn next_step(data: &Path) -> String {
-    format!(
+    small_file::replace_secret(&path, &Part::of(plan).encode()?).map_err(failed)?;
+    Ok(format!(
         "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt FILE... \
          --data NEW --yes",
-        data.join(FILE_NAME).display()
-    )
+        path.display()
+    ))
 }
 
 /// Writes the metadata of the cluster into an embedded etcd.
-pub async fn join_files(args: &AdoptArgs, data: &Path) -> Outcome {
+pub async fn join_files(args: &AdoptArgs) -> Outcome {
+    let [data] = args.data.as_slice() else {
+        return Err(Error::invalid("the parts become metadata without logs, so --data takes one directory"));
+    };
     let parts: Vec<Part> = args.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
-    let joined = Joined::of(&parts)?;
-    args.settings.check(&joined.metadata)?;
-    joined.summary.print(data, args.output)?;
+    let joined = Joined::of(&parts, args.dead_brokers())?;
+    args.settings.read()?.compare(&joined.metadata.image())?;
+    joined.summary.print(&args.data, args.output)?;
     if !args.is_confirmed() {
         return Ok(());
     }
 
-    let new = NewDirectory::take(&args.directories, data)?;
-    new.add_store(&joined.metadata, &args.cluster).await?;
+    let new = NewDirectories::take(&args.directories, &args.data)?;
+    new.add_store(&joined.metadata, Keys::of_cluster(&args.cluster)).await?;
     new.finish()?;
 
     let data = data.display();

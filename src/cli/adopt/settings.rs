@@ -3,14 +3,15 @@
 
 use std::path::{Path, PathBuf};
 
+use ketcd_base::sys::files::read;
 use ketcd_config::compare::{self, Changed, Regression};
 use ketcd_config::problem::Severity;
+use ketcd_config::sources::properties;
 use ketcd_config::{self as config, ConfigErrors, Dynamic, LoadOptions, Mode, Problem, Settings};
-use ketcd_metadata::backup::Backup;
-use ketcd_metadata::image::ConfigEntity;
+use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
 
-use super::summary::with_differences;
+use super::dynamic;
 use crate::config::{load_options, read_properties, refuse};
 use crate::prelude::*;
 
@@ -20,6 +21,8 @@ const OLD_ADDRESS_KEYS: [&str; 4] = ["port", "host.name", "advertised.port", "ad
 const FUTURE_TIMESTAMPS: &str = "log.message.timestamp.after.max.ms";
 const TIERED: &str = "remote.log.storage.system.enable";
 const RACK: &str = "broker.rack";
+/// Kafka's default of `log.dir`.
+const DEFAULT_OF_KAFKA: &str = "/tmp/kafka-logs";
 
 #[derive(Debug, clap::Args)]
 pub struct SettingsArgs {
@@ -40,55 +43,123 @@ impl SettingsArgs {
         load_options(Mode::Broker, self.config.clone(), self.set.clone())
     }
 
-    /// Runs `--check`. The check reads no metadata, so it ignores Kafka's dynamic cluster-wide defaults,
-    /// which would override both files.
-    pub fn print_check(&self, output: OutputArgs) -> Outcome {
-        let differences = self.compare(&Dynamic::default())?;
-        output.print(&differences, |_| {
-            with_differences(
-                Screen::line("ketcd's settings keep and protect as much as Kafka's"),
-                &differences,
-            )
-        })
+    pub fn read(&self) -> Outcome<BothSettings> {
+        let kafka = self.kafka_config.as_deref().map(read_of_kafka).transpose()?;
+        Ok(BothSettings { kafka, ketcd: self.of_ketcd() })
+    }
+}
+
+/// Kafka's settings and ketcd's.
+pub struct BothSettings {
+    /// It is `None` without `--kafka-config`.
+    kafka: Option<KafkaSettings>,
+    pub ketcd: LoadOptions,
+}
+
+struct KafkaSettings {
+    /// Where they come from, for error messages.
+    place: String,
+    values: Settings,
+    /// Whether they set a rack. That may be a placeholder which only Kafka's machine can fill in.
+    has_rack: bool,
+    /// The keys that ketcd ignores.
+    left_out: Vec<Difference>,
+}
+
+impl BothSettings {
+    /// For a container whose settings Kafka has run with, and ketcd will.
+    pub fn same(options: &LoadOptions) -> Self {
+        let kafka = KafkaSettings {
+            place: "the container's settings".to_owned(),
+            values: config::inspect(options).0,
+            has_rack: false,
+            left_out: Vec::new(),
+        };
+        Self { kafka: Some(kafka), ketcd: options.clone() }
+    }
+
+    pub fn kafka_has_kraft(&self) -> bool {
+        self.kafka.as_ref().is_some_and(|kafka| kafka.values.is_set_by_user("process.roles"))
+    }
+
+    /// The directories in Kafka's `log.dirs` and `metadata.log.dir`.
+    pub fn directories_of_kafka(&self) -> Vec<PathBuf> {
+        let Some(KafkaSettings { values, .. }) = &self.kafka else { return Vec::new() };
+        let mut directories =
+            if sets_log_dirs(values) { config::log_dirs(values) } else { vec![DEFAULT_OF_KAFKA.into()] };
+        let metadata = values.text("metadata.log.dir").map(PathBuf::from);
+        directories.extend(metadata.filter(|path| !directories.contains(path)));
+        directories
+    }
+
+    /// Whether ketcd's settings name its log directories.
+    pub fn sets_log_dirs(&self) -> bool {
+        sets_log_dirs(&config::inspect(&self.ketcd).0)
     }
 
     /// Fails if ketcd's settings would keep fewer records than Kafka's, or protect them less. Otherwise
-    /// returns the differences between the settings. The dynamic cluster-wide defaults in `metadata` apply to
-    /// both sides.
-    pub fn check(&self, metadata: &Backup) -> Outcome<Vec<Difference>> {
-        let image = metadata.image();
+    /// returns what will differ for the cluster whose metadata is `image`.
+    pub fn compare(&self, image: &ClusterImage) -> Outcome<Vec<Difference>> {
+        let (new, problems) = config::inspect(&self.ketcd);
+        let mut differences = match &self.kafka {
+            Some(kafka) => {
+                refuse_any(problems, |problem| problem.severity == Severity::Error)?;
+                kafka.check_no_regression(&new, image).map_err(|error| error.at(&kafka.place))?;
+                kafka.changes(&new, image)
+            }
+            None => vec![unchecked()],
+        };
+
+        differences.extend(dynamic::overrides(image, &new));
+        differences.push(old_clients());
+        Ok(differences)
+    }
+}
+
+impl KafkaSettings {
+    fn check_no_regression(&self, new: &Settings, image: &ClusterImage) -> Outcome {
+        if self.values.boolean(TIERED) {
+            return Err(tiered());
+        }
+
+        // The dynamic defaults for all brokers come over, so they apply to both sides.
         let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
-        self.compare(&Dynamic { broker: None, cluster })
+        let regressions = compare::regressions(&self.values, new, &Dynamic { broker: None, cluster });
+        if regressions.is_empty() { Ok(()) } else { Err(refusal(regressions)) }
     }
 
-    fn compare(&self, dynamic: &Dynamic<'_>) -> Outcome<Vec<Difference>> {
-        let Some(path) = &self.kafka_config else { return Ok(vec![unchecked()]) };
-        let (old, left_out) = read_of_kafka(path)?;
-        let (new, problems) = config::inspect(&self.of_ketcd());
-        refuse_any(problems, |problem| problem.severity == Severity::Error)?;
-
-        if old.boolean(TIERED) {
-            return Err(tiered().at(path.display()));
+    /// Lists the settings that will change. A value that dynamic settings override changes nothing.
+    fn changes(&self, new: &Settings, image: &ClusterImage) -> Vec<Difference> {
+        let mut changes: Vec<(&str, String)> = compare::changes(&self.values, new)
+            .into_iter()
+            .map(|Changed { name, old, new }| (name, format!("{new:?} instead of {old:?}")))
+            .collect();
+        if !new.is_set_by_user(FUTURE_TIMESTAMPS) {
+            let why = "timestamps more than an hour ahead are refused, which Kafka before 4.0 accepts";
+            changes.push((FUTURE_TIMESTAMPS, why.to_owned()));
         }
-        let regressions = compare::regressions(&old, &new, dynamic);
-        if !regressions.is_empty() {
-            return Err(refusal(regressions).at(path.display()));
+        if self.has_rack && new.text(RACK).is_none() {
+            let why = "left out: new and moved replicas are not spread over racks, and consumers do not read from \
+                       a replica in their rack";
+            changes.push((RACK, why.to_owned()));
         }
 
-        let changed = compare::changes(&old, &new).into_iter().map(|Changed { name, old, new }| Difference {
-            what: format!("setting {name}"),
-            why: format!("{new:?} instead of {old:?}"),
-        });
-        let timestamps = (!new.is_set_by_user(FUTURE_TIMESTAMPS)).then(|| Difference {
-            what: format!("setting {FUTURE_TIMESTAMPS}"),
-            why: "timestamps more than an hour ahead are refused, which Kafka before 4.0 accepts".to_owned(),
-        });
-        let has_rack = |settings: &Settings| settings.text(RACK).is_some_and(|rack| !rack.is_empty());
-        let rack = (has_rack(&old) && !has_rack(&new)).then(|| Difference {
-            what: format!("setting {RACK}"),
-            why: "left out: new and moved replicas are not spread over racks".to_owned(),
-        });
-        Ok(changed.chain(left_out).chain(timestamps).chain(rack).collect())
+        changes.retain(|(name, _)| !dynamic::is_overridden(image, name));
+        let changes =
+            changes.into_iter().map(|(name, why)| Difference { what: format!("setting {name}"), why });
+        changes.chain(self.left_out.iter().cloned()).collect()
+    }
+}
+
+fn sets_log_dirs(settings: &Settings) -> bool {
+    settings.is_set_by_user("log.dirs") || settings.is_set_by_user("log.dir")
+}
+
+/// ketcd has the protocol versions of Kafka 4 (KIP-896).
+fn old_clients() -> Difference {
+    Difference {
+        what: "clients older than Kafka 2.1".to_owned(),
+        why: "will stop working, as they do with Kafka 4: see docs/compatibility.md".to_owned(),
     }
 }
 
@@ -110,9 +181,9 @@ fn unchecked() -> Difference {
     }
 }
 
-/// Reads Kafka's `server.properties`. Returns its settings, and a difference for each key that ketcd ignores
-/// because the key names a Java class or is in [`OLD_ADDRESS_KEYS`].
-fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
+/// Reads Kafka's `server.properties`. ketcd ignores the keys that name a Java class, and those in
+/// [`OLD_ADDRESS_KEYS`].
+fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
     let mut options = load_options(Mode::Broker, Some(path.to_owned()), Vec::new());
     // `KETCD_*` and `KAFKA_*` variables configure ketcd, and must not count as Kafka's settings. `KAFKA_OPTS`
     // stays, because it may name a JAAS file.
@@ -144,7 +215,19 @@ fn read_of_kafka(path: &Path) -> Outcome<(Settings, Vec<Difference>)> {
         .at(path.display())
         .help("add the settings that Kafka got from variables or from --override"));
     }
-    Ok((settings, left_out))
+    Ok(KafkaSettings {
+        place: path.display().to_string(),
+        values: settings,
+        has_rack: has_rack(path)?,
+        left_out,
+    })
+}
+
+/// Whether the file at `path` sets a rack. Placeholders stay as they are.
+fn has_rack(path: &Path) -> Outcome<bool> {
+    let text = read::text(path).map_err(|error| Error::cannot_read(path, &error))?;
+    let entries = properties::read(&path.display().to_string(), &text, &mut Vec::new());
+    Ok(entries.iter().rfind(|entry| entry.name == RACK).is_some_and(|entry| !entry.value.trim().is_empty()))
 }
 
 fn refuse_any(mut problems: Vec<Problem>, matters: fn(&Problem) -> bool) -> Outcome {

@@ -49,7 +49,7 @@ impl BrokerSummary {
             was_stopped_cleanly: directories().all(|it| it.was_clean || it.logs.is_empty()),
             logs: directories().map(|it| it.logs.len()).sum(),
             size_bytes: plan.logs_of(broker).map(|(_, log)| log.size_bytes()).sum(),
-            copy_bytes: plan.copy_bytes(broker),
+            copy_bytes: plan.disks.copy_bytes(broker),
         }
     }
 }
@@ -104,17 +104,18 @@ impl Summary {
         }
     }
 
-    pub fn print(&self, target: &Path, output: OutputArgs) -> Outcome {
-        output.print(self, |_| self.text(target))
+    pub fn print(&self, targets: &[impl AsRef<Path>], output: OutputArgs) -> Outcome {
+        output.print(self, |_| self.text(targets))
     }
 
-    fn text(&self, target: &Path) -> Screen {
+    pub fn text(&self, targets: &[impl AsRef<Path>]) -> Screen {
         let mut text = Screen::line(format!("{} cluster {}", self.from, self.cluster_id));
         for broker in &self.brokers {
             text.push(format!("  {broker}"));
         }
 
-        text = text.and("").and(format!("To be imported into {}", target.display()));
+        let targets = words::list(targets.iter().map(|path| path.as_ref().display()));
+        text = text.and("").and(format!("To be imported into {targets}"));
         text.push(format!(
             "  {} with {}, {}: {} linked to the old files, {} to copy",
             count(self.topics, "topic"),
@@ -135,10 +136,15 @@ impl Summary {
     }
 }
 
-/// Neighbours with the same reason share a line, so that hundreds of partitions do not hide the other lines.
-pub fn with_differences(mut text: Screen, differences: &[Difference]) -> Screen {
+pub fn with_differences(text: Screen, differences: &[Difference]) -> Screen {
+    with_section(text, "Differs", differences)
+}
+
+/// Adds a heading and its lines. Neighbours with the same reason share a line, so that hundreds of partitions
+/// do not hide the other lines.
+pub fn with_section(mut text: Screen, heading: &str, differences: &[Difference]) -> Screen {
     if !differences.is_empty() {
-        text = text.and("").and("Differs");
+        text = text.and("").and(heading);
     }
     for same in differences.chunk_by(|one, next| one.why == next.why) {
         let [Difference { why, .. }, ..] = same else { continue };

@@ -1,24 +1,26 @@
 //! Reads the znodes of a Kafka cluster. Writes nothing.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
 use ketcd_base::net::{self, relay::Relay};
 use ketcd_base::sys::files::read;
-use ketcd_base::types::{random, task};
-use ketcd_config::{Mode, parse_address};
-use ketcd_log::adopt::{KafkaMode, only_used_by_kafka};
-use ketcd_migration::zookeeper::{self, Refusal, SUBTREES, Znodes, ZooKeeperCluster};
+use ketcd_base::types::{BrokerId, random, task};
+use ketcd_config::sources::environment;
+use ketcd_config::{LoadOptions, Mode, parse_address};
+use ketcd_migration::zookeeper::{self, SUBTREES, Znodes, ZooKeeperCluster};
 use ketcd_security::client::{ClientSecurity, ClientSettings};
 use ketcd_security::sasl::jaas::JaasLocation;
 use ketcd_security::tls::TlsSettings;
 use zookeeper_client::{Client, Connector, Error as ClientError, SaslOptions};
 
+use super::source::Brokers;
 use crate::config::{load_options, read_properties};
 use crate::prelude::*;
 
+const CONNECT: &str = "zookeeper.connect";
 const DEFAULT_PORT: u16 = 2181;
 /// Time limit for a session with one server to begin.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -41,56 +43,84 @@ pub struct ZooKeeperArgs {
 }
 
 impl ZooKeeperArgs {
-    /// `None` if no ZooKeeper is named, or the directories need none.
+    pub fn access(&self, kafka_config: Option<&Path>) -> ZooKeeperAccess {
+        let files = kafka_config.into_iter().chain(self.zookeeper_config.as_deref());
+        ZooKeeperAccess {
+            address: self.zookeeper.clone(),
+            files: files.map(Path::to_owned).collect(),
+            of_variables: Properties::new(),
+            variables: load_options(Mode::Broker, None, Vec::new()).env,
+        }
+    }
+}
+
+/// Where the address of ZooKeeper and the login for it come from.
+pub struct ZooKeeperAccess {
+    /// The value of `--zookeeper`.
+    pub address: Option<String>,
+    /// Files with Kafka's settings. A later file overrides an earlier one.
+    files: Vec<PathBuf>,
+    /// Kafka's settings from the variables of a container. They override the files.
+    of_variables: Properties,
+    /// The environment, which may name a JAAS file.
+    variables: BTreeMap<String, String>,
+}
+
+impl ZooKeeperAccess {
+    /// Uses the settings of a container in which Kafka has run.
+    pub fn of_container(options: &LoadOptions) -> Self {
+        let entries = environment::read(&options.env, &options.read, &mut Vec::new());
+        let entries = entries.into_iter().filter(|entry| is_for_zookeeper(&entry.name));
+        Self {
+            address: None,
+            files: options.file.iter().cloned().collect(),
+            of_variables: entries.map(|entry| (entry.name, entry.value)).collect(),
+            variables: options.env.clone(),
+        }
+    }
+
+    /// Whether there are settings that may have `zookeeper.connect`.
+    pub fn has_settings(&self) -> bool {
+        !self.files.is_empty() || self.of_variables.contains_key(CONNECT)
+    }
+
+    /// Reads the cluster. Returns `None` if nothing names the address of ZooKeeper.
     pub async fn read(
         &self,
-        directories: &[PathBuf],
-        kafka_config: Option<&Path>,
+        dead: &BTreeSet<BrokerId>,
+        brokers: Brokers,
     ) -> Outcome<Option<ZooKeeperCluster>> {
-        let is_needed = directories.iter().any(|path| only_used_by_kafka(path) == Some(KafkaMode::ZooKeeper));
-        if !is_needed && self.zookeeper.is_none() {
-            return Ok(None);
-        }
-
-        self.read_with(kafka_config, zookeeper::read).await
-    }
-
-    /// Finds a wrong address or login while the brokers still run.
-    pub async fn check(&self, kafka_config: Option<&Path>) -> Outcome {
-        let check = |znodes: &Znodes| match zookeeper::read(znodes) {
-            Ok(_) | Err(Refusal::Registered(_)) => Ok(()),
-            Err(refusal) => Err(refusal),
-        };
-        self.read_with(kafka_config, check).await.map(drop)
-    }
-
-    async fn read_with<T>(
-        &self,
-        kafka_config: Option<&Path>,
-        interpret: fn(&Znodes) -> Result<T, Refusal>,
-    ) -> Outcome<Option<T>> {
         let mut properties = Properties::new();
-        for file in [kafka_config, self.zookeeper_config.as_deref()].into_iter().flatten() {
-            properties.extend(read_properties(file, |key| {
-                key.starts_with("zookeeper.") || key.starts_with("java.")
-            })?);
+        for file in &self.files {
+            properties.extend(read_properties(file, is_for_zookeeper)?);
         }
-        let Some(address) = self.zookeeper.as_ref().or(properties.get("zookeeper.connect")) else {
-            return Ok(None);
-        };
+        properties.extend(self.of_variables.clone());
+        let Some(address) = self.address.as_ref().or(properties.get(CONNECT)) else { return Ok(None) };
 
-        let znodes = copy_znodes(address, &properties).await?;
-        interpret(&znodes)
+        let znodes = copy_znodes(address, &properties, &self.variables).await?;
+        let cluster = zookeeper::interpret(&znodes, dead).and_then(|cluster| match brokers {
+            Brokers::Stopped => cluster.stopped(),
+            Brokers::MayRun => Ok(cluster),
+        });
+        cluster
             .map(Some)
             .map_err(|refusal| Error::failure(refusal.to_string()).at(address).help(refusal.repair()))
     }
 }
 
+fn is_for_zookeeper(key: &str) -> bool {
+    key.starts_with("zookeeper.") || key.starts_with("java.")
+}
+
 /// Tries the servers one after another.
-async fn copy_znodes(address: &str, properties: &Properties) -> Outcome<Znodes> {
+async fn copy_znodes(
+    address: &str,
+    properties: &Properties,
+    variables: &BTreeMap<String, String>,
+) -> Outcome<Znodes> {
     let (hosts, chroot) = address.split_at(address.find('/').unwrap_or(address.len()));
     let security = security(properties)?;
-    let connector = connector(properties)?;
+    let connector = connector(properties, variables)?;
 
     let mut failed = Error::new(ErrorKind::Unreachable, "ZooKeeper cannot be read");
     for host in hosts.split(',').map(str::trim) {
@@ -127,10 +157,9 @@ fn security(properties: &Properties) -> Outcome<ClientSecurity> {
 }
 
 /// Has the login of the JAAS file, if there is one.
-fn connector(properties: &Properties) -> Outcome<Connector> {
+fn connector(properties: &Properties, variables: &BTreeMap<String, String>) -> Outcome<Connector> {
     let connector = Client::connector().with_fail_eagerly();
-    let variables = load_options(Mode::Broker, None, Vec::new()).env;
-    let Some(location) = JaasLocation::in_properties(properties).or_else(|| JaasLocation::find(&variables))
+    let Some(location) = JaasLocation::in_properties(properties).or_else(|| JaasLocation::find(variables))
     else {
         return Ok(connector);
     };

@@ -3,25 +3,63 @@
 use std::path::Path;
 
 use ketcd_base::sys::files::read;
+use ketcd_base::types::ids;
 use ketcd_config::{self as config, LoadOptions, Mode};
-use ketcd_log::adopt::{ADOPTED_FILE, KafkaMode, OldDirectory, is_unfinished, only_used_by_kafka};
+use ketcd_log::adopt::{
+    ADOPTED_FILE, KafkaMode, OldDirectory, directory_id, directory_ids_of_broker, is_unfinished,
+    only_used_by_kafka,
+};
 use ketcd_metadata::backup;
 
 use crate::prelude::*;
 
 pub fn check_log_dirs(options: &LoadOptions) -> Outcome {
     let (settings, _) = config::inspect(options);
-    let zookeeper = settings.text("zookeeper.connect");
     let directories = config::log_dirs(&settings);
-    check(&directories, zookeeper.as_deref())?;
-    directories.iter().try_for_each(|directory| check_current(directory, options.mode))
+    let has_kraft = settings.is_set_by_user("process.roles");
+    check(&directories, settings.text("zookeeper.connect").as_deref(), has_kraft)?;
+    check_current(&directories, options.mode)
+}
+
+/// Checks the log directories of a broker against their adoption, if they were adopted.
+pub fn check_current(directories: &[impl AsRef<Path>], mode: Mode) -> Outcome {
+    let paths: Vec<&Path> = directories.iter().map(AsRef::as_ref).collect();
+    // Only the first log directory has this file.
+    let was_served = paths.iter().any(|path| read::exists(&path.join(backup::FILE_NAME)));
+    if !was_served {
+        check_complete(&paths)?;
+    }
+
+    // `ketcd dev` may be trying a copy while Kafka serves again.
+    let is_first_start = mode != Mode::Dev && !was_served;
+    paths.iter().try_for_each(|path| check_old_unused(path, is_first_start))
+}
+
+/// Fails if an adoption has written more log directories for this broker than `paths`. The broker would
+/// serve the partitions of the others without their records.
+fn check_complete(paths: &[&Path]) -> Outcome {
+    let named: Vec<_> = paths.iter().filter_map(|path| directory_id(path)).collect();
+    for path in paths.iter().filter(|path| read::exists(&path.join(ADOPTED_FILE))) {
+        let all = directory_ids_of_broker(path);
+        if let Some(missing) = all.iter().find(|id| !named.contains(id)) {
+            let why = format!(
+                "the adoption has written {} log directories for this broker, and log.dirs lacks the one with \
+                 directory.id={}",
+                all.len(),
+                ids::encode_uuid(*missing)
+            );
+            return Err(Error::new(ErrorKind::InvalidConfig, why)
+                .at(path.display())
+                .help("set log.dirs to all directories of `ketcd adopt --data`, in the same order")
+                .help(format!("if that disk is lost, remove {}", path.join(ADOPTED_FILE).display())));
+        }
+    }
+    Ok(())
 }
 
 /// Refuses the first start if a broker has used an old log directory since it was adopted. Later starts only
-/// warn, because both directories have records of their own by then. `ketcd dev` also only warns, because it
-/// may be trying a copy while Kafka serves again.
-pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
-    let is_first_start = mode != Mode::Dev && !read::exists(&directory.join(backup::FILE_NAME));
+/// warn, because both directories have records of their own by then.
+fn check_old_unused(directory: &Path, is_first_start: bool) -> Outcome {
     let accept = format!("remove {}, and start again", directory.join(ADOPTED_FILE).display());
 
     for old in OldDirectory::read_all(directory).ok().flatten().unwrap_or_default() {
@@ -54,7 +92,9 @@ pub fn check_current(directory: &Path, mode: Mode) -> Outcome {
     Ok(())
 }
 
-pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>) -> Outcome {
+/// Refuses Kafka's directories and unfinished ones. `zookeeper` and `has_kraft` are what the settings say about
+/// Kafka's metadata.
+pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>, has_kraft: bool) -> Outcome {
     let paths = || directories.iter().map(AsRef::as_ref);
     let refused = |why| Error::new(ErrorKind::InvalidConfig, why);
     if let Some(path) = paths().find(|path| is_unfinished(path)) {
@@ -65,8 +105,10 @@ pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>) -> Outco
 
     let option = match paths().find_map(only_used_by_kafka) {
         None => return Ok(()),
-        Some(KafkaMode::Kraft) => String::new(),
-        Some(KafkaMode::ZooKeeper) => format!(" --zookeeper {}", zookeeper.unwrap_or("HOSTS[/CHROOT]")),
+        Some(KafkaMode::ZooKeeper) if !has_kraft => {
+            format!(" --zookeeper {}", zookeeper.unwrap_or("HOSTS[/CHROOT]"))
+        }
+        Some(_) => String::new(),
     };
     let of_kafka = paths().filter(|path| only_used_by_kafka(path).is_some());
     let names = of_kafka.map(|path| path.display().to_string()).collect::<Vec<_>>().join(" ");

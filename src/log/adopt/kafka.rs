@@ -15,7 +15,8 @@ pub enum KafkaMode {
     Kraft,
 }
 
-/// The mode of the Kafka that has run on this directory, unless it has a file of ketcd. Changes nothing.
+/// The mode of the Kafka that has created this directory, unless it has a file of ketcd. A broker that has
+/// migrated to KRaft since then still has [`KafkaMode::ZooKeeper`] here. Changes nothing.
 pub fn only_used_by_kafka(directory: &Path) -> Option<KafkaMode> {
     let meta = small_file::read_if_present(&directory.join(META_PROPERTIES)).ok()??;
     if MetaProperties::is_of_zookeeper(&meta) {

@@ -15,4 +15,4 @@ mod target;
 pub use kafka::{KafkaMode, only_used_by_kafka};
 pub use old_directory::{ADOPTED_FILE, OldDirectory};
 pub use source::{Depth, SourceDirectory, SourceError, SourceLog};
-pub use target::{Target, is_unfinished, mark_unfinished};
+pub use target::{Target, directory_id, directory_ids_of_broker, is_unfinished, mark_unfinished};

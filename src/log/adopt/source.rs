@@ -1,4 +1,4 @@
-//! Reads and checks the log directory of a stopped broker. Changes nothing.
+//! Reads and checks the log directory of a broker that will be adopted. Changes nothing.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -6,6 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use bytes::Buf as _;
+use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_base::types::{LeaderEpoch, Millis, Offset, TopicId, TopicPartition};
 
@@ -24,6 +25,9 @@ use crate::log_dir::on_disk::{read_epochs, read_topic_id};
 use crate::producers::snapshot;
 use crate::segment::end::SegmentEnd;
 use crate::segment::scan::{Scan, ScanOptions, map_segment, resume};
+
+/// How often a preview reads a log whose segments disappear while it reads them.
+const PREVIEW_ATTEMPTS: usize = 5;
 
 /// Why the logs of a directory cannot be taken over.
 #[derive(Debug, thiserror::Error)]
@@ -68,11 +72,12 @@ pub enum Depth {
     EveryBatch,
 }
 
-/// The log directory of a stopped broker. No broker can open it while this exists.
+/// The log directory of a broker. After [`SourceDirectory::read`], no broker can open it while this exists.
 #[derive(Debug)]
 pub struct SourceDirectory {
     /// Its identity.
     pub meta: MetaProperties,
+    /// Whether a broker with ZooKeeper created the directory. Kafka's migration to KRaft does not change that.
     pub uses_zookeeper: bool,
     /// Whether the broker was stopped cleanly.
     pub was_clean: bool,
@@ -83,7 +88,7 @@ pub struct SourceDirectory {
     /// Partitions with committed records according to a checkpoint, but without a directory.
     pub missing: Vec<TopicPartition>,
     pub(super) volume: Arc<Volume>,
-    _lock: DirectoryLock,
+    _lock: Option<DirectoryLock>,
 }
 
 /// A log to take over.
@@ -147,14 +152,30 @@ impl SourceLog {
 impl SourceDirectory {
     /// Reads the directory at `path`. Of each log it reads the ends of the segments, all old message formats,
     /// and after a crash all records since the last sync. Calls `each` after each log.
-    pub fn read(path: &Path, depth: Depth, mut each: impl FnMut()) -> Result<Self, SourceError> {
+    pub fn read(path: &Path, depth: Depth, each: impl FnMut()) -> Result<Self, SourceError> {
         let failed = |source: io::Error| SourceError::Io { path: path.to_owned(), source };
-        if !ketcd_base::sys::files::read::is_directory(path) {
-            return Err(failed(io::ErrorKind::NotADirectory.into()));
-        }
+        let volume = open(path).map_err(failed)?;
         let lock = DirectoryLock::take_to_read(path).map_err(failed)?;
         let lock = lock.ok_or_else(|| SourceError::InUse { path: path.to_owned() })?;
-        let volume = Volume::open(path).map_err(failed)?;
+        Self::read_volume(path, volume, Some(lock), depth, each)
+    }
+
+    /// Reads a directory whose broker may be running, and takes no lock. Unless the broker has stopped
+    /// cleanly, this skips the ends of the logs, so the result must not be given to a
+    /// [`Target`](super::Target).
+    pub fn preview(path: &Path, depth: Depth, each: impl FnMut()) -> Result<Self, SourceError> {
+        let volume = open(path).map_err(|source| SourceError::Io { path: path.to_owned(), source })?;
+        Self::read_volume(path, volume, None, depth, each)
+    }
+
+    fn read_volume(
+        path: &Path,
+        volume: Arc<Volume>,
+        lock: Option<DirectoryLock>,
+        depth: Depth,
+        mut each: impl FnMut(),
+    ) -> Result<Self, SourceError> {
+        let failed = |source: io::Error| SourceError::Io { path: path.to_owned(), source };
         let no_directory = |why: String| SourceError::NoLogDirectory { path: path.to_owned(), why };
         let meta = volume.read(META_PROPERTIES).map_err(failed)?;
         let meta =
@@ -164,6 +185,8 @@ impl SourceDirectory {
             .map_err(|why| no_directory(format!("{META_PROPERTIES}: {why}")))?;
         let was_clean = volume.read(CLEAN_SHUTDOWN).map_err(failed)?.is_some();
         let checkpoints = OffsetCheckpoints::read_of_kafka(&volume).map_err(failed)?;
+        let may_be_running = lock.is_none() && !was_clean;
+
         let mut logs = Vec::new();
         let mut others = Vec::new();
         for entry in volume.list("").map_err(failed)?.unwrap_or_default() {
@@ -176,9 +199,13 @@ impl SourceDirectory {
                 }
                 continue;
             };
-            let log = Reader { volume: &volume, directory: &entry.name, was_clean, depth }
-                .read(partition, &checkpoints);
-            logs.push(log.map_err(|source| {
+            let reader = Reader { volume: &volume, directory: &entry.name, was_clean, depth };
+            let log = if may_be_running {
+                reader.preview(&partition, &checkpoints)
+            } else {
+                reader.read(partition, &checkpoints).map(Some)
+            };
+            logs.extend(log.map_err(|source| {
                 let path = path.join(&entry.name);
                 match source.kind() {
                     io::ErrorKind::InvalidData => SourceError::BadLog { path, why: source.to_string() },
@@ -187,6 +214,7 @@ impl SourceDirectory {
             })?);
             each();
         }
+
         logs.sort_unstable_by(|a, b| a.partition.cmp(&b.partition));
         let mut missing = checkpoints.partitions_with(Checkpoint::HighWatermark);
         missing.retain(|partition| logs.binary_search_by(|log| log.partition.cmp(partition)).is_err());
@@ -196,6 +224,13 @@ impl SourceDirectory {
     pub fn path(&self) -> &Path {
         self.volume.root()
     }
+}
+
+fn open(path: &Path) -> io::Result<Arc<Volume>> {
+    if !read::is_directory(path) {
+        return Err(io::ErrorKind::NotADirectory.into());
+    }
+    Volume::open_existing(path)
 }
 
 /// The error of a log whose files are missing or damaged.
@@ -220,19 +255,24 @@ struct Tail {
     is_cut: bool,
 }
 
+/// Returns the base offsets of the segments among the files of a log, in ascending order.
+fn base_offsets(file_names: &[String]) -> Vec<i64> {
+    let mut bases: Vec<i64> =
+        file_names.iter().filter_map(|name| SegmentFile::Log.base_offset(name)).collect();
+    bases.sort_unstable();
+    bases
+}
+
 impl Reader<'_> {
     fn read(&self, partition: TopicPartition, checkpoints: &OffsetCheckpoints) -> io::Result<SourceLog> {
         let topic_id = read_topic_id(self.volume, self.directory).unwrap_or(TopicId::ZERO);
-        let entries = self.volume.list(self.directory)?.unwrap_or_default();
-        let names: Vec<String> = entries.into_iter().map(|entry| entry.name).collect();
+        let names = self.file_names()?;
         if names.iter().any(|name| name.ends_with(SWAP_SUFFIX)) {
             return bad(
                 "the broker was killed while it replaced segments: start it once more, and stop it cleanly",
             );
         }
-        let mut bases: Vec<i64> =
-            names.iter().filter_map(|name| SegmentFile::Log.base_offset(name)).collect();
-        bases.sort_unstable();
+        let bases = base_offsets(&names);
         let Some(first) = bases.first().copied() else { return bad("there is no segment") };
         let recovery_point = checkpoints.get(Checkpoint::RecoveryPoint, &partition);
         let log_start = checkpoints.get(Checkpoint::LogStart, &partition).max(first);
@@ -299,6 +339,63 @@ impl Reader<'_> {
             files: names.into_iter().filter(is_kept).collect(),
             converted,
         })
+    }
+
+    /// Reads what is certain about a log while its broker writes to it. Returns `None` if the broker has
+    /// deleted the log meanwhile.
+    fn preview(
+        &self,
+        partition: &TopicPartition,
+        checkpoints: &OffsetCheckpoints,
+    ) -> io::Result<Option<SourceLog>> {
+        // Retention or compaction may remove a segment after it was listed.
+        let mut attempts = 1;
+        loop {
+            match self.preview_once(partition, checkpoints) {
+                Err(error) if error.kind() == io::ErrorKind::NotFound && attempts < PREVIEW_ATTEMPTS => {
+                    attempts += 1;
+                }
+                log => return log,
+            }
+        }
+    }
+
+    fn preview_once(
+        &self,
+        partition: &TopicPartition,
+        checkpoints: &OffsetCheckpoints,
+    ) -> io::Result<Option<SourceLog>> {
+        let bases = base_offsets(&self.file_names()?);
+        let Some((&active, sealed)) = bases.split_last() else { return Ok(None) };
+        let first = sealed.first().copied().unwrap_or(active);
+        let log_start = checkpoints.get(Checkpoint::LogStart, partition).max(first);
+
+        let stored = Epochs::new(read_epochs(self.volume, self.directory)?.unwrap_or_default());
+        let legacy = self.legacy_segments(&bases, &stored, log_start)?;
+        let mut converted = Converted::new();
+        if !legacy.is_empty() {
+            self.try_conversion(&bases, &legacy, &stored, &mut converted)?;
+        }
+
+        let size_bytes = self.size(&bases, None, &converted)?;
+        let unconverted = sealed.iter().filter(|base| !converted.contains_key(base));
+        Ok(Some(SourceLog {
+            partition: partition.clone(),
+            topic_id: read_topic_id(self.volume, self.directory).unwrap_or(TopicId::ZERO),
+            leader_epoch: LeaderEpoch(stored.latest().unwrap_or(-1)),
+            high_watermark: offset(checkpoints.get(Checkpoint::HighWatermark, partition)),
+            end: LogEnd { log_start, log_end: active, size_bytes, ..LogEnd::default() },
+            is_clean: false,
+            torn: None,
+            cleaned: None,
+            files: unconverted.map(|base| SegmentFile::Log.name(*base)).collect(),
+            converted,
+        }))
+    }
+
+    fn file_names(&self) -> io::Result<Vec<String>> {
+        let entries = self.volume.list(self.directory)?.unwrap_or_default();
+        Ok(entries.into_iter().map(|entry| entry.name).collect())
     }
 
     /// The base offsets of the segments with old message formats.

@@ -14,7 +14,9 @@ use uuid::Uuid;
 use super::source::{SourceDirectory, SourceLog};
 use crate::format::checkpoint::{MetaProperties, encode_epochs, encode_partition_metadata};
 use crate::format::clean_shutdown::{LogEnd, LogEnds};
-use crate::format::file_names::{LEADER_EPOCH_CHECKPOINT, META_PROPERTIES, PARTITION_METADATA, SegmentFile};
+use crate::format::file_names::{
+    LEADER_EPOCH_CHECKPOINT, META_PROPERTIES, PARTITION_METADATA, RUN_MARKER, SegmentFile,
+};
 use crate::log_dir::identity::{self, RunMarker};
 use crate::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints, Offsets};
 
@@ -33,12 +35,26 @@ pub fn mark_unfinished(volume: &Volume) -> io::Result<()> {
     volume.write_atomically(META_PROPERTIES, UNFINISHED.as_bytes())
 }
 
+/// Returns the `directory.id` of a finished log directory.
+pub fn directory_id(path: &Path) -> Option<Uuid> {
+    let bytes = small_file::read_if_present(&path.join(META_PROPERTIES)).ok()??;
+    Some(MetaProperties::decode(&bytes).ok()?.directory_id)
+}
+
+/// Returns the ids of all log directories of the broker that the directory at `path` belongs to. The list
+/// is empty if that directory does not record them.
+pub fn directory_ids_of_broker(path: &Path) -> Vec<Uuid> {
+    let bytes = small_file::read_if_present(&path.join(RUN_MARKER)).ok().flatten().unwrap_or_default();
+    serde_json::from_slice(&bytes).map(|marker: RunMarker| marker.directories).unwrap_or_default()
+}
+
 /// A new log directory.
 #[derive(Debug)]
 pub struct Target {
     volume: Arc<Volume>,
     node_id: BrokerId,
     cluster_id: Option<String>,
+    directory_id: Uuid,
     /// The logs that a broker can open without a recovery.
     ends: Vec<LogEnd>,
     offsets: BTreeMap<Checkpoint, Offsets>,
@@ -57,7 +73,14 @@ impl Target {
             return Err(io::ErrorKind::DirectoryNotEmpty.into());
         }
         mark_unfinished(&volume)?;
-        Ok(Self { volume, node_id, cluster_id, ends: Vec::new(), offsets: BTreeMap::new() })
+        Ok(Self {
+            volume,
+            node_id,
+            cluster_id,
+            directory_id: random::uuid(),
+            ends: Vec::new(),
+            offsets: BTreeMap::new(),
+        })
     }
 
     /// Adds a log. Returns how many bytes had to be copied.
@@ -116,19 +139,42 @@ impl Target {
     /// Writes everything to the disk and makes the directory usable. It proves that the broker lost no data
     /// since `incarnation`, which must be its last registration in etcd.
     pub fn finish(self, incarnation: Uuid) -> io::Result<()> {
+        Self::finish_all(vec![self], incarnation)
+    }
+
+    /// Like [`Target::finish`], for all log directories of one broker.
+    pub fn finish_all(mut targets: Vec<Self>, incarnation: Uuid) -> io::Result<()> {
+        let directories: Vec<Uuid> = targets.iter().map(|target| target.directory_id).collect();
+        for target in &mut targets {
+            target.sync(incarnation, &directories)?;
+        }
+
+        // ORDER: while the first directory is unfinished, the adoption can be repeated.
+        for Self { volume, node_id, cluster_id, directory_id, .. } in targets.into_iter().rev() {
+            let meta = MetaProperties::new(node_id, cluster_id, directory_id);
+            volume.write_atomically(META_PROPERTIES, meta.encode().as_bytes())?;
+        }
+        Ok(())
+    }
+
+    /// Writes everything but `meta.properties` to the disk. `directories` are the ids of all log
+    /// directories of the broker.
+    fn sync(&mut self, incarnation: Uuid, directories: &[Uuid]) -> io::Result<()> {
         let mut checkpoints = OffsetCheckpoints::default();
-        for (kind, offsets) in self.offsets {
+        for (kind, offsets) in std::mem::take(&mut self.offsets) {
             checkpoints.change(kind, &self.volume, |all| *all = offsets)?;
         }
-        let directory_id = random::uuid();
-        let marker = RunMarker::of_this_run(&self.volume, self.node_id)?;
-        RunMarker { incarnations: vec![incarnation], ..marker }.write(&self.volume)?;
-        // ORDER: the marker states that everything is on the disk.
+        let marker = RunMarker {
+            incarnations: vec![incarnation],
+            directories: directories.to_vec(),
+            ..RunMarker::of_this_run(&self.volume, self.node_id)?
+        };
+        marker.write(&self.volume)?;
+
+        // ORDER: the clean shutdown marker states that everything is on the disk.
         self.volume.sync_file_system()?;
-        let ends =
-            LogEnds { directory_id: ids::encode_uuid(directory_id), broker_epoch: -1, logs: self.ends };
-        identity::leave_clean_ends(&self.volume, &ends)?;
-        let meta = MetaProperties::new(self.node_id, self.cluster_id, directory_id);
-        self.volume.write_atomically(META_PROPERTIES, meta.encode().as_bytes())
+        let directory_id = ids::encode_uuid(self.directory_id);
+        let ends = LogEnds { directory_id, broker_epoch: -1, logs: std::mem::take(&mut self.ends) };
+        identity::leave_clean_ends(&self.volume, &ends)
     }
 }

@@ -30,6 +30,8 @@ pub const GROUP: i8 = 32;
 
 /// [`PartitionChange::leader`]: the leader stays.
 const SAME_LEADER: i32 = -2;
+/// `ZkMigrationState.POST_MIGRATION`
+const POST_MIGRATION: i8 = 3;
 
 /// Type and name of each part of a quota's entity. No name: the default.
 pub type QuotaParts = Vec<(String, Option<String>)>;
@@ -54,6 +56,18 @@ pub struct KafkaMetadata {
     pub tokens: BTreeSet<String>,
     /// The first producer id that is not in any block.
     pub producer_ids_next: i64,
+    pub migration: Migration,
+}
+
+/// How far Kafka's own migration from ZooKeeper to KRaft has come (KIP-866).
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub enum Migration {
+    /// The cluster began with KRaft, or Kafka 4 has dropped the record of its migration.
+    #[default]
+    None,
+    /// The cluster can still go back to ZooKeeper. If it has done so, its metadata log keeps this state.
+    Unfinished,
+    Finished,
 }
 
 /// A topic of a Kafka cluster.
@@ -69,6 +83,20 @@ impl KafkaMetadata {
         match record {
             MetadataRecord::RegisterBroker(broker) => drop(self.brokers.insert(broker.broker_id, broker)),
             MetadataRecord::UnregisterBroker(broker) => drop(self.brokers.remove(&broker.broker_id)),
+            MetadataRecord::FenceBroker(broker) => self.set_fenced(broker.broker_id, true),
+            MetadataRecord::UnfenceBroker(broker) => self.set_fenced(broker.broker_id, false),
+            MetadataRecord::BrokerRegistrationChange(change) => {
+                if change.fenced != 0 {
+                    self.set_fenced(change.broker_id, change.fenced > 0);
+                }
+            }
+            MetadataRecord::ZkMigrationState(record) => {
+                self.migration = match record.state {
+                    0 => Migration::None,
+                    POST_MIGRATION => Migration::Finished,
+                    _ => Migration::Unfinished,
+                };
+            }
             MetadataRecord::Topic(topic) => {
                 let new = KafkaTopic { name: topic.name, partitions: BTreeMap::new() };
                 self.topics.insert(topic.topic_id, new);
@@ -122,6 +150,17 @@ impl KafkaMetadata {
             | MetadataRecord::EndTransaction
             | MetadataRecord::AbortTransaction(_)
             | MetadataRecord::Other => {}
+        }
+    }
+
+    /// The brokers that were serving clients at the end of the metadata log.
+    pub fn unfenced_brokers(&self) -> impl Iterator<Item = i32> {
+        self.brokers.values().filter(|broker| !broker.fenced).map(|broker| broker.broker_id)
+    }
+
+    fn set_fenced(&mut self, broker_id: i32, is_fenced: bool) {
+        if let Some(broker) = self.brokers.get_mut(&broker_id) {
+            broker.fenced = is_fenced;
         }
     }
 

@@ -6,10 +6,10 @@ mod settings;
 mod tests;
 mod znodes;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::words::list;
-use ketcd_base::types::{TopicId, ids};
+use ketcd_base::types::{BrokerId, TopicId, ids};
 use ketcd_security::authorizer::{Operation, PatternType, Permission, ResourceType};
 use serde::Deserialize;
 use uuid::Uuid;
@@ -29,7 +29,7 @@ const TOKENS: &str = "/delegation_token/tokens";
 const CONSUMERS: &str = "/consumers";
 const DELETIONS: &str = "/admin/delete_topics";
 const REASSIGNMENTS: &str = "/admin/reassign_partitions";
-const MIGRATION: &str = "/migration";
+const CONTROLLER: &str = "/controller";
 const BROKERS: &str = "/brokers/ids";
 
 /// The znodes to read, each with the number of levels below it. Brokers come last, so that one that starts
@@ -46,17 +46,19 @@ pub const SUBTREES: [(&str, usize); 13] = [
     (CONSUMERS, 1),
     (DELETIONS, 1),
     (REASSIGNMENTS, 0),
-    (MIGRATION, 0),
+    (CONTROLLER, 0),
     (BROKERS, 1),
 ];
 
-/// A stopped cluster.
+/// A cluster as ZooKeeper describes it.
 #[derive(Debug, Clone, PartialEq)]
 pub struct ZooKeeperCluster {
     pub cluster_id: String,
     /// It increases when a broker starts again.
     pub controller_epoch: i32,
     pub metadata: KafkaMetadata,
+    /// The brokers that are registered, because they run.
+    pub running: BTreeSet<BrokerId>,
     /// What the model has no place for.
     pub differences: Vec<Difference>,
 }
@@ -70,9 +72,10 @@ pub enum Refusal {
     Registered(String),
     #[error("the reassignment of these partitions is unfinished: {0}")]
     Reassigning(String),
+    /// Nothing returns this. Such topics are left out.
     #[error("the deletion of these topics is unfinished: {0}")]
     Deleting(String),
-    #[error("a migration to KRaft has begun: ZooKeeper has {MIGRATION}")]
+    #[error("a migration to KRaft has begun: a KRaft controller holds {CONTROLLER} in ZooKeeper")]
     Migrating,
     #[error(transparent)]
     Invalid(#[from] ZnodeError),
@@ -86,10 +89,14 @@ impl Refusal {
                 "stop all brokers; one that was killed stays until zookeeper.session.timeout.ms has passed"
             }
             Self::Reassigning(_) => {
-                "start Kafka, and let it finish or cancel it: kafka-reassign-partitions --cancel"
+                "let Kafka finish it, or cancel it: kafka-reassign-partitions --cancel; if it waits for a broker \
+                 that is dead for good, add --without-broker ID"
             }
             Self::Deleting(_) => "start all brokers of Kafka, and stop them when the topics are gone",
-            Self::Migrating => "finish it and adopt without ZooKeeper, or revert it as Kafka's manual says",
+            Self::Migrating => {
+                "restart the brokers with KRaft and adopt them with those settings, or revert it as Kafka's \
+                 manual says"
+            }
             Self::Invalid(_) => "look at it with zookeeper-shell",
         }
     }
@@ -98,6 +105,13 @@ impl Refusal {
 #[derive(Deserialize)]
 struct ClusterZnode {
     id: String,
+}
+
+#[derive(Deserialize)]
+struct ControllerZnode {
+    /// It is missing or -1 if the controller is a broker with ZooKeeper.
+    #[serde(rename = "kraftControllerEpoch")]
+    kraft_epoch: Option<i32>,
 }
 
 type ReplicasByPartition = BTreeMap<i32, Vec<i32>>;
@@ -128,6 +142,8 @@ struct ReassignmentsZnode {
 struct Reassignment {
     topic: String,
     partition: i32,
+    #[serde(default)]
+    replicas: Vec<i32>,
 }
 
 #[derive(Deserialize)]
@@ -149,25 +165,40 @@ struct Acl {
     host: String,
 }
 
-/// Interprets the znodes of [`SUBTREES`].
+impl ZooKeeperCluster {
+    /// Fails if a broker still runs.
+    pub fn stopped(self) -> Result<Self, Refusal> {
+        refuse_any(&self.running, Refusal::Registered)?;
+        Ok(self)
+    }
+}
+
+/// Interprets the znodes of [`SUBTREES`] of a stopped cluster.
 pub fn read(znodes: &Znodes) -> Result<ZooKeeperCluster, Refusal> {
+    interpret(znodes, &BTreeSet::new())?.stopped()
+}
+
+/// Interprets the znodes of [`SUBTREES`], also while brokers run. A reassignment to or from one of the `dead`
+/// brokers is accepted, because it may never finish.
+pub fn interpret(znodes: &Znodes, dead: &BTreeSet<BrokerId>) -> Result<ZooKeeperCluster, Refusal> {
     let ClusterZnode { id: cluster_id } = znodes.json(CLUSTER_ID)?.ok_or(Refusal::NoCluster)?;
-    if znodes.contains(MIGRATION) {
+    // The znode `/migration` would prove nothing, because it stays when a migration is reverted.
+    let controller = znodes.json::<ControllerZnode>(CONTROLLER)?;
+    if controller.and_then(|it| it.kraft_epoch).is_some_and(|epoch| epoch >= 0) {
         return Err(Refusal::Migrating);
     }
-    refuse_any(znodes.children(BROKERS), Refusal::Registered)?;
-    refuse_any(znodes.children(DELETIONS), Refusal::Deleting)?;
 
+    let mut differences = Vec::new();
     let mut metadata = KafkaMetadata {
-        topics: topics(znodes, &cluster_id)?,
+        topics: topics(znodes, &cluster_id, &mut differences)?,
         acls: (1..).map(Uuid::from_u128).zip(acls(znodes)?).collect(),
         tokens: znodes.children(TOKENS).map(str::to_owned).collect(),
         producer_ids_next: next_producer_id(znodes)?,
         ..KafkaMetadata::default()
     };
-    refuse_any(reassignments(znodes, &metadata)?, Refusal::Reassigning)?;
+    refuse_any(reassignments(znodes, &metadata, dead), Refusal::Reassigning)?;
 
-    let mut differences = settings::add_to(&mut metadata, znodes)?;
+    differences.extend(settings::add_to(&mut metadata, znodes)?);
     let old_groups = list(znodes.children(CONSUMERS));
     if !old_groups.is_empty() {
         differences.push(Difference {
@@ -177,7 +208,8 @@ pub fn read(znodes: &Znodes) -> Result<ZooKeeperCluster, Refusal> {
     }
 
     let controller_epoch = znodes.json(CONTROLLER_EPOCH)?.unwrap_or_default();
-    Ok(ZooKeeperCluster { cluster_id, controller_epoch, metadata, differences })
+    let running = znodes.children(BROKERS).filter_map(|id| id.parse().ok()).map(BrokerId).collect();
+    Ok(ZooKeeperCluster { cluster_id, controller_epoch, metadata, running, differences })
 }
 
 /// The id of a topic that has none, because `inter.broker.protocol.version` is below 2.8. All parts of an
@@ -194,11 +226,30 @@ fn refuse_any(
     if names.is_empty() { Ok(()) } else { Err(refusal(names)) }
 }
 
-fn topics(znodes: &Znodes, cluster_id: &str) -> Result<BTreeMap<TopicId, KafkaTopic>, ZnodeError> {
+/// Returns the topics that come over, and adds the others to `left_out`.
+fn topics(
+    znodes: &Znodes,
+    cluster_id: &str,
+    left_out: &mut Vec<Difference>,
+) -> Result<BTreeMap<TopicId, KafkaTopic>, ZnodeError> {
+    let mut leave_out = |name: &str, why: &str| {
+        left_out.push(Difference { what: format!("topic {name}"), why: format!("left out: {why}") });
+    };
+
     let mut topics = BTreeMap::new();
     for name in znodes.children(TOPICS) {
+        if znodes.contains(&format!("{DELETIONS}/{name}")) {
+            leave_out(name, "its deletion is unfinished");
+            continue;
+        }
+
         let path = format!("{TOPICS}/{name}");
         let znode: TopicZnode = znodes.json(&path)?.ok_or_else(|| ZnodeError::new(&path, "it is empty"))?;
+        if znode.partitions.is_empty() {
+            leave_out(name, "it has no partitions");
+            continue;
+        }
+
         let stored = znode.topic_id.as_deref().map(ids::decode_uuid).transpose();
         let stored = stored.map_err(|error| ZnodeError::new(&path, error))?.and_then(TopicId::new);
         let id = stored.unwrap_or_else(|| derived_topic_id(cluster_id, name));
@@ -239,24 +290,29 @@ fn partitions(
     Ok(partitions)
 }
 
-/// The partitions that are being reassigned, and those for which a tool has asked in ZooKeeper.
-fn reassignments(znodes: &Znodes, metadata: &KafkaMetadata) -> Result<Vec<String>, ZnodeError> {
-    let requested =
-        znodes.json::<ReassignmentsZnode>(REASSIGNMENTS)?.into_iter().flat_map(|it| it.partitions);
-    let mut names: Vec<String> = requested.map(|it| format!("{}-{}", it.topic, it.partition)).collect();
+/// The partitions that are being reassigned, and those for which a tool has asked for that in ZooKeeper.
+/// Leaves out the reassignments that involve a `dead` broker.
+fn reassignments(znodes: &Znodes, metadata: &KafkaMetadata, dead: &BTreeSet<BrokerId>) -> BTreeSet<String> {
+    // Kafka's controller also ignores a request that it cannot read, or whose partition does not exist.
+    let requests = znodes.json::<ReassignmentsZnode>(REASSIGNMENTS).ok().flatten();
+    let requests = requests.map(|znode| znode.partitions).unwrap_or_default();
+    let targets: BTreeMap<_, _> =
+        requests.iter().map(|it| ((it.topic.as_str(), it.partition), &it.replicas)).collect();
+
+    let mut names = BTreeSet::new();
     for topic in metadata.topics.values() {
-        let is_moving = |it: &&Partition| !it.adding_replicas.is_empty() || !it.removing_replicas.is_empty();
-        names.extend(
-            topic
-                .partitions
-                .values()
-                .filter(is_moving)
-                .map(|it| format!("{}-{}", topic.name, it.partition_id)),
-        );
+        for partition in topic.partitions.values() {
+            let Partition { partition_id, replicas, adding_replicas, removing_replicas, .. } = partition;
+            let target = targets.get(&(topic.name.as_str(), *partition_id)).copied().unwrap_or(replicas);
+            let is_moving =
+                target != replicas || !adding_replicas.is_empty() || !removing_replicas.is_empty();
+            let has_dead_broker = replicas.iter().chain(target).any(|id| dead.contains(&BrokerId(*id)));
+            if is_moving && !has_dead_broker {
+                names.insert(format!("{}-{partition_id}", topic.name));
+            }
+        }
     }
-    names.sort();
-    names.dedup();
-    Ok(names)
+    names
 }
 
 fn next_producer_id(znodes: &Znodes) -> Result<i64, ZnodeError> {

@@ -1,6 +1,6 @@
 //! The znodes below `/config`: settings of topics and brokers, quotas, and SCRAM credentials.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use bytes::Bytes;
 use ketcd_base::types::quota::Quota;
@@ -9,7 +9,7 @@ use ketcd_security::sasl::scram::Verifier;
 use percent_encoding::percent_decode_str;
 use serde::Deserialize;
 
-use super::{TOPICS, ZnodeError, Znodes};
+use super::{ZnodeError, Znodes};
 use crate::kraft::{BROKER, KafkaMetadata, QuotaParts, TOPIC};
 use crate::kraft_records::UserScramCredential;
 use crate::replicas::Difference;
@@ -27,24 +27,23 @@ struct ConfigZnode {
 
 /// Returns what is left out.
 pub(super) fn add_to(metadata: &mut KafkaMetadata, znodes: &Znodes) -> Result<Vec<Difference>, ZnodeError> {
+    let topics: BTreeSet<String> = metadata.topics.values().map(|topic| topic.name.clone()).collect();
     let mut reader = Reader { metadata, path: String::new(), differences: Vec::new() };
     for entity in znodes.below("/config").filter(|entity| !entity.starts_with("changes")) {
         reader.path = format!("/config/{entity}");
         let Some(ConfigZnode { config }) = znodes.json(&reader.path)? else { continue };
         match *entity.split('/').collect::<Vec<_>>() {
-            ["topics", name] if znodes.contains(&format!("{TOPICS}/{name}")) => {
-                reader.configure(TOPIC, name, config)
-            }
+            ["topics", name] if topics.contains(name) => reader.configure(TOPIC, name, config),
             // Kafka would replace these settings if the topic were created.
             ["topics", _] => {}
             ["brokers", DEFAULT] => reader.configure(BROKER, "", config),
             ["brokers", id] => reader.configure(BROKER, id, config),
             ["users", user] => reader.user(user, config)?,
             ["users", user, "clients", client] => {
-                reader.quotas(&[("client-id", client), ("user", user)], config)?
+                reader.quotas(&[("client-id", client), ("user", user)], config)
             }
-            ["clients", client] => reader.quotas(&[("client-id", client)], config)?,
-            ["ips", address] => reader.quotas(&[("ip", address)], config)?,
+            ["clients", client] => reader.quotas(&[("client-id", client)], config),
+            ["ips", address] => reader.quotas(&[("ip", address)], config),
             _ => config.keys().for_each(|key| reader.leave_out(key, "unknown type")),
         }
     }
@@ -95,10 +94,11 @@ impl Reader<'_> {
             };
             self.metadata.users.insert((credential.name.clone(), credential.mechanism), credential);
         }
-        self.quotas(&[("user", user)], quotas)
+        self.quotas(&[("user", user)], quotas);
+        Ok(())
     }
 
-    fn quotas(&mut self, entity: &[(&str, &str)], entries: Entries) -> Result<(), ZnodeError> {
+    fn quotas(&mut self, entity: &[(&str, &str)], entries: Entries) {
         let part =
             |&(kind, name): &(&str, &str)| (kind.to_owned(), (name != DEFAULT).then(|| desanitize(name)));
         let entity: QuotaParts = entity.iter().map(part).collect();
@@ -108,15 +108,23 @@ impl Reader<'_> {
                 continue;
             }
 
-            let limit = value.trim().parse().map_err(|_| self.malformed(&key))?;
+            let Some(limit) = quota_limit(&value) else {
+                self.leave_out(&key, &format!("{value:?} is not a positive decimal number"));
+                continue;
+            };
             self.metadata.quotas.entry(entity.clone()).or_default().insert(key, limit);
         }
-        Ok(())
     }
 
     fn malformed(&self, key: &str) -> ZnodeError {
         ZnodeError::new(&self.path, format!("the value of {key} is malformed"))
     }
+}
+
+/// `kafka-configs --zookeeper` stores any text that Java reads as a number, such as `50f`, `-1` and `NaN`.
+fn quota_limit(text: &str) -> Option<f64> {
+    let limit: f64 = text.trim().trim_end_matches(['f', 'F', 'd', 'D']).parse().ok()?;
+    (limit.is_finite() && limit > 0.0).then_some(limit)
 }
 
 /// Kafka's `Sanitizer.desanitize`.

@@ -12,12 +12,16 @@ const CLUSTER: &str = concat!(
 
 /// Reads [`CLUSTER`] and more lines, each a path and its data.
 fn with(lines: &str) -> Result<ZooKeeperCluster, Refusal> {
+    read(&znodes_with(lines))
+}
+
+fn znodes_with(lines: &str) -> Znodes {
     let mut znodes = Znodes::default();
     for line in CLUSTER.lines().chain(lines.lines()) {
         let (path, data) = line.trim().split_once(' ').unwrap_or((line.trim(), ""));
         znodes.insert(path.to_owned(), data.into());
     }
-    read(&znodes)
+    znodes
 }
 
 #[test]
@@ -34,10 +38,9 @@ fn topic_without_an_id_gets_one_from_cluster_and_name() {
 fn unfinished_work_and_damage_are_refused_by_name() {
     for (line, named) in [
         ("/brokers/ids/7 {}", "registered in ZooKeeper: 7"),
-        ("/admin/delete_topics/t", "deletion of these topics is unfinished: t"),
         (r#"/admin/reassign_partitions {"partitions":[{"topic":"t","partition":1}]}"#, "unfinished: t-1"),
         (r#"/brokers/topics/u {"partitions":{"0":[1,2]},"adding_replicas":{"0":[2]}}"#, "unfinished: u-0"),
-        ("/migration {}", "migration to KRaft"),
+        (r#"/controller {"brokerid":3000,"kraftControllerEpoch":1}"#, "migration to KRaft"),
         ("/cluster/id", "no cluster"),
         ("/config/topics/t {", "/config/topics/t"),
         (r#"/config/users/a {"config":{"SCRAM-SHA-256":"salt"}}"#, "SCRAM-SHA-256 is malformed"),
@@ -51,6 +54,54 @@ fn unfinished_work_and_damage_are_refused_by_name() {
     ] {
         let refusal = with(line).unwrap_err().to_string();
         assert!(refusal.contains(named), "{line}: {refusal}");
+    }
+}
+
+#[test]
+fn running_brokers_hide_no_other_refusal() {
+    let moving = r#"/brokers/ids/1 {}
+        /brokers/topics/u {"partitions":{"0":[1,2]},"adding_replicas":{"0":[2]}}"#;
+    let refusal = interpret(&znodes_with(moving), &BTreeSet::new()).unwrap_err();
+    assert!(matches!(refusal, Refusal::Reassigning(_)), "{refusal}");
+
+    let cluster = interpret(&znodes_with(moving), &[BrokerId(2)].into()).unwrap();
+    assert_eq!(cluster.running, [BrokerId(1)].into());
+}
+
+#[test]
+fn topic_whose_deletion_is_unfinished_is_listed_and_left_out() {
+    let lines = r#"/admin/delete_topics/t
+        /config/topics/t {"config":{"retention.ms":"1"}}"#;
+    let ZooKeeperCluster { metadata, differences, .. } = with(lines).unwrap();
+    assert!(metadata.topics.is_empty() && metadata.configs.is_empty());
+    assert_eq!(differences[0].what, "topic t");
+}
+
+#[test]
+fn what_tools_and_reverted_migrations_leave_behind_is_accepted() {
+    for line in [
+        r#"/migration {"version":0,"kraft_metadata_offset":41,"kraft_controller_id":3000}"#,
+        r#"/controller {"version":2,"brokerid":1,"kraftControllerEpoch":-1}"#,
+        "/admin/delete_topics/nothing",
+        r#"/admin/reassign_partitions {"partitions":[{"topic":"nothing","partition":0,"replicas":[1]}]}"#,
+        r#"/admin/reassign_partitions {"partitions":[{"topic":"t","partition":0,"replicas":[1,2]}]}"#,
+        "/config/users/parent",
+    ] {
+        assert_eq!(with(line).unwrap(), with("").unwrap(), "{line}");
+    }
+}
+
+#[test]
+fn quotas_are_read_in_the_notation_of_java_or_listed() {
+    let quota = |value| {
+        let cluster =
+            with(&format!(r#"/config/users/a {{"config":{{"request_percentage":"{value}"}}}}"#)).unwrap();
+        let limit = cluster.metadata.quotas.values().flat_map(BTreeMap::values).next().copied();
+        (limit, cluster.differences.len())
+    };
+    assert_eq!(quota("50f"), (Some(50.0), 0));
+    for value in ["NaN", "Infinity", "-1", "0x1p3"] {
+        assert_eq!(quota(value), (None, 1), "{value}");
     }
 }
 

@@ -7,6 +7,7 @@ use std::io;
 use std::os::unix::fs::{MetadataExt as _, chown};
 use std::path::Path;
 
+use rustix::fs::{Access, AtFlags, CWD, accessat};
 use rustix::process::geteuid;
 
 /// The id of the user that owns `path`.
@@ -22,6 +23,11 @@ pub fn owner_of_new_files(directory: &Path, like: &Path) -> io::Result<u32> {
     } else {
         Ok(geteuid().as_raw())
     }
+}
+
+/// Fails if this process could not create a file in `directory`. Writes nothing.
+pub fn check_writable(directory: &Path) -> io::Result<()> {
+    Ok(accessat(CWD, directory, Access::WRITE_OK | Access::EXEC_OK, AtFlags::EACCESS)?)
 }
 
 /// Creates a directory if it does not exist. One that root creates belongs to the owner of `like`.

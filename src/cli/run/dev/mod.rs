@@ -121,8 +121,8 @@ impl DevArgs {
     fn check_data(&self) -> Outcome {
         match &self.data {
             Some(data) => {
-                unadopted::check(&[data], None)?;
-                unadopted::check_current(data, Mode::Dev)
+                unadopted::check(&[data], None, false)?;
+                unadopted::check_current(&[data], Mode::Dev)
             }
             None if self.ephemeral => Ok(()),
             None => unadopted::check_log_dirs(&self.load_options()),

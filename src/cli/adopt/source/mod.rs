@@ -1,5 +1,7 @@
 //! The cluster in the given directories.
 
+pub mod mismatches;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -10,9 +12,9 @@ use ketcd_config::{
     self as config, AlterOp, Change, Config, Dynamic, LoadOptions, Mode, Owner, validate_change,
 };
 use ketcd_log::adopt::{Depth, SourceDirectory, SourceError, SourceLog};
-use ketcd_log::format::file_names::{KRAFT_DIRECTORY, PARTITION_METADATA};
+use ketcd_log::format::file_names::KRAFT_DIRECTORY;
 use ketcd_metadata::backup::{self, Backup};
-use ketcd_metadata::image::ConfigEntity;
+use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::kraft::export::is_exported;
 use ketcd_migration::kraft::log::MetadataLog;
 use ketcd_migration::kraft::{KafkaMetadata, import, log as metadata_log};
@@ -21,6 +23,7 @@ use ketcd_migration::zookeeper::{ZooKeeperCluster, derived_topic_id};
 use ketcd_records::segments::verify::batches_up_to;
 use serde::Deserialize;
 
+use self::mismatches::{disappeared_logs, logs_without_topic_id, missing_logs, other_topic_id};
 use crate::meta::backup::read_backup;
 use crate::prelude::*;
 
@@ -34,7 +37,16 @@ pub enum SourceKind {
     Ketcd,
 }
 
-/// A stopped cluster.
+/// The state of the old brokers while their directories are read.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Brokers {
+    /// They must have stopped, and cannot start until the directories are dropped.
+    Stopped,
+    /// They may run. The result can be checked, but not adopted.
+    MayRun,
+}
+
+/// The old cluster.
 pub struct SourceCluster {
     /// What wrote the directories.
     pub system: SourceKind,
@@ -46,47 +58,58 @@ pub struct SourceCluster {
     pub metadata: Backup,
     /// How new the metadata is: of several directories, the one with the greatest value has the newest.
     pub age: (i32, i64),
+    /// The brokers that run according to the metadata.
+    pub running: BTreeSet<BrokerId>,
+    /// Where logs and metadata contradict each other. Each prevents the adoption.
+    pub mismatches: Vec<Error>,
     /// What is not imported.
     pub differences: Vec<Difference>,
 }
 
 impl SourceCluster {
-    /// Reads and checks the directories.
-    pub fn read(paths: &[PathBuf], depth: Depth, zookeeper: Option<ZooKeeperCluster>) -> Outcome<Self> {
-        let directories = read_directories(paths, depth)?;
-        check_mode(&directories, zookeeper.is_some())?;
-        let cluster_id = cluster_id(&directories)?;
-        if let Some(zookeeper) = zookeeper {
-            return Self::of_zookeeper(directories, cluster_id, zookeeper);
-        }
+    /// Makes up the cluster from its directories, and from ZooKeeper if that has its metadata.
+    pub fn of(directories: Vec<SourceDirectory>, zookeeper: Option<ZooKeeperCluster>) -> Outcome<Self> {
+        let mut cluster = match zookeeper {
+            Some(zookeeper) => Self::of_zookeeper(directories, zookeeper)?,
+            None => Self::of_directories(directories)?,
+        };
 
-        check_topic_ids(&directories)?;
-        match newest_log(&directories)? {
-            Some(log) => Self::of_kraft(directories, cluster_id, &log),
-            None => Self::of_ketcd(directories, cluster_id),
-        }
+        let image = cluster.metadata.image();
+        cluster.mismatches.extend(disappeared_logs(&cluster.directories, &image));
+        cluster
+            .differences
+            .extend(cluster.directories.iter().flat_map(|directory| left_out(directory, &image)));
+        cluster.differences.extend(conversions(&cluster.directories));
+        Ok(cluster)
     }
 
-    fn of_zookeeper(
-        mut directories: Vec<SourceDirectory>,
-        cluster_id: String,
-        zookeeper: ZooKeeperCluster,
-    ) -> Outcome<Self> {
-        if zookeeper.cluster_id != cluster_id {
-            let why = format!(
-                "the directories belong to the cluster {cluster_id}, but ZooKeeper has {}",
-                zookeeper.cluster_id
-            );
-            return Err(Error::failure(why).help("give the value of zookeeper.connect of these brokers"));
+    fn of_directories(directories: Vec<SourceDirectory>) -> Outcome<Self> {
+        let cluster_id = cluster_id(&directories)?;
+        let mut mismatches: Vec<Error> = logs_without_topic_id(&directories).collect();
+        let mut cluster = match newest_log(directories.iter().map(SourceDirectory::path))? {
+            Some(log) => Self::of_kraft(directories, cluster_id, &log)?,
+            None => Self::of_ketcd(directories, cluster_id)?,
+        };
+
+        mismatches.append(&mut cluster.mismatches);
+        Ok(Self { mismatches, ..cluster })
+    }
+
+    fn of_zookeeper(mut directories: Vec<SourceDirectory>, zookeeper: ZooKeeperCluster) -> Outcome<Self> {
+        if !directories.is_empty() {
+            check_same_cluster(&directories, &zookeeper)?;
         }
 
+        let mut mismatches = Vec::new();
         for directory in &mut directories {
-            match_by_name(directory, &zookeeper)?;
+            mismatches.extend(match_by_name(directory, &zookeeper));
         }
+
         let age = (zookeeper.controller_epoch, 0);
-        let mut cluster = Self::of_kafka(directories, cluster_id, &zookeeper.metadata, age)?;
+        let mut cluster = Self::of_kafka(directories, zookeeper.cluster_id, &zookeeper.metadata, age)?;
+        mismatches.append(&mut cluster.mismatches);
         cluster.differences.extend(zookeeper.differences);
-        Ok(Self { system: SourceKind::ZooKeeper, ..cluster })
+        Ok(Self { system: SourceKind::ZooKeeper, running: zookeeper.running, mismatches, ..cluster })
     }
 
     fn of_kraft(
@@ -115,7 +138,6 @@ impl SourceCluster {
         kafka: &KafkaMetadata,
         age: (i32, i64),
     ) -> Outcome<Self> {
-        check_logs(&directories, kafka)?;
         let config = defaults()?;
         let check = |entity: &ConfigEntity, key: &str, value: &str| check_config(&config, entity, key, value);
         let (metadata, differences) = import::import(kafka, &cluster_id, Clock::system().now_ms(), &check);
@@ -124,7 +146,23 @@ impl SourceCluster {
             it.uses_zookeeper || !it.logs.is_empty() || kafka.brokers.contains_key(&it.meta.node_id)
         };
         let brokers = directories.iter().filter(is_of_broker).map(|it| BrokerId(it.meta.node_id)).collect();
-        Ok(Self { system: SourceKind::Kafka, cluster_id, directories, brokers, metadata, age, differences })
+
+        // The metadata log of a stopped broker does not show which brokers have stopped after it.
+        let is_current =
+            directories.iter().any(|directory| !directory.was_clean && !directory.logs.is_empty());
+        let running =
+            if is_current { kafka.unfenced_brokers().map(BrokerId).collect() } else { BTreeSet::new() };
+        Ok(Self {
+            system: SourceKind::Kafka,
+            mismatches: missing_logs(&directories, kafka),
+            cluster_id,
+            directories,
+            brokers,
+            metadata,
+            age,
+            running,
+            differences,
+        })
     }
 
     fn of_ketcd(directories: Vec<SourceDirectory>, cluster_id: String) -> Outcome<Self> {
@@ -146,6 +184,8 @@ impl SourceCluster {
             directories,
             metadata,
             age,
+            running: BTreeSet::new(),
+            mismatches: Vec::new(),
             differences: Vec::new(),
         })
     }
@@ -161,7 +201,12 @@ impl SourceCluster {
         for (done, (directory, log)) in logs.iter().enumerate() {
             progress.show(|| format!("{done} of {} logs verified", logs.len()));
             for (name, end) in log.segments() {
-                batches_up_to(&directory.path().join(log.partition.to_string()).join(name), end)?;
+                let path = directory.path().join(log.partition.to_string()).join(name);
+                match batches_up_to(&path, end) {
+                    // A running broker has deleted the segment.
+                    Err(_) if read::is_absent(&path) => {}
+                    verified => verified?,
+                }
             }
         }
         Ok(())
@@ -187,41 +232,47 @@ fn refused(error: SourceError) -> Error {
     Error::failure(error.to_string()).help(help)
 }
 
-/// Reads the directories of stopped brokers.
-pub fn read_directories(paths: &[PathBuf], depth: Depth) -> Outcome<Vec<SourceDirectory>> {
+pub fn read_directories(paths: &[PathBuf], depth: Depth, brokers: Brokers) -> Outcome<Vec<SourceDirectory>> {
     let mut progress = Progress::start();
     let mut done = 0;
     let mut each = || {
         done += 1;
         progress.show(|| format!("{done} logs checked"));
     };
-    paths.iter().map(|path| SourceDirectory::read(path, depth, &mut each).map_err(refused)).collect()
-}
 
-fn check_mode(directories: &[SourceDirectory], has_zookeeper: bool) -> Outcome {
-    let Some(other) = directories.iter().find(|it| it.uses_zookeeper != has_zookeeper) else { return Ok(()) };
-    let error = if has_zookeeper {
-        Error::failure("this broker does not keep its metadata in ZooKeeper").help("leave out --zookeeper")
-    } else {
-        Error::failure("this broker keeps its metadata in ZooKeeper")
-            .help("add the value of its zookeeper.connect: --zookeeper HOSTS[/CHROOT]")
+    let read = |path: &PathBuf| match brokers {
+        Brokers::Stopped => SourceDirectory::read(path, depth, &mut each),
+        Brokers::MayRun => SourceDirectory::preview(path, depth, &mut each),
     };
-    Err(error.at(other.path().display()))
+    paths.iter().map(read).collect::<Result<_, _>>().map_err(refused)
 }
 
-/// Without ZooKeeper, a log has the id of its topic before its first record.
-pub fn check_topic_ids(directories: &[SourceDirectory]) -> Outcome {
-    let found = logs_in(directories).find(|(_, log)| log.topic_id == TopicId::ZERO && log.size_bytes() > 0);
-    let Some((directory, log)) = found else { return Ok(()) };
-    let path = directory.path().join(log.partition.to_string());
-    Err(refused(SourceError::BadLog { path, why: format!("{PARTITION_METADATA} is missing or damaged") }))
+fn check_same_cluster(directories: &[SourceDirectory], zookeeper: &ZooKeeperCluster) -> Outcome {
+    if let Some(other) = directories.iter().find(|directory| !directory.uses_zookeeper) {
+        return Err(Error::failure("this broker does not keep its metadata in ZooKeeper")
+            .at(other.path().display())
+            .help("leave out --zookeeper"));
+    }
+
+    let cluster_id = cluster_id(directories)?;
+    if zookeeper.cluster_id != cluster_id {
+        let why = format!(
+            "the directories belong to the cluster {cluster_id}, but ZooKeeper has {}",
+            zookeeper.cluster_id
+        );
+        return Err(Error::failure(why).help("give the value of zookeeper.connect of these brokers"));
+    }
+    Ok(())
 }
 
-/// Gives each log the id of the topic with its name. With ZooKeeper, a broker that is offline keeps the logs
-/// of replicas that are moved away or deleted: those are left out.
-fn match_by_name(directory: &mut SourceDirectory, zookeeper: &ZooKeeperCluster) -> Outcome {
+/// Gives each log the id of the topic with its name, and returns an error for each log that has another id.
+/// With ZooKeeper, a broker that is offline keeps the logs of replicas that are moved away or deleted: those
+/// are left out.
+fn match_by_name(directory: &mut SourceDirectory, zookeeper: &ZooKeeperCluster) -> Vec<Error> {
     let topics: BTreeMap<&str, _> =
         zookeeper.metadata.topics.values().map(|topic| (topic.name.as_str(), topic)).collect();
+
+    let mut mismatches = Vec::new();
     for mut log in std::mem::take(&mut directory.logs) {
         let name = log.partition.topic.as_str();
         let partition = topics.get(name).and_then(|topic| topic.partitions.get(&log.partition.partition));
@@ -233,19 +284,12 @@ fn match_by_name(directory: &mut SourceDirectory, zookeeper: &ZooKeeperCluster) 
         let id = partition.topic_id;
         if ![id, TopicId::ZERO].contains(&log.topic_id) && id != derived_topic_id(&zookeeper.cluster_id, name)
         {
-            return Err(Error::failure(format!(
-                "the log has the topic id {}, but ZooKeeper has {id}",
-                log.topic_id
-            ))
-            .at(directory.path().join(log.partition.to_string()).display())
-            .help(format!(
-                "Kafka refuses it too. If it is the same topic, remove the file {PARTITION_METADATA} there"
-            )));
+            mismatches.push(other_topic_id(directory, &log, id));
         }
         log.topic_id = id;
         directory.logs.push(log);
     }
-    Ok(())
+    mismatches
 }
 
 fn cluster_id(directories: &[SourceDirectory]) -> Outcome<String> {
@@ -261,13 +305,13 @@ fn cluster_id(directories: &[SourceDirectory]) -> Outcome<String> {
 }
 
 /// The newest of the metadata logs. Brokers that were stopped early have an older one.
-fn newest_log(directories: &[SourceDirectory]) -> Outcome<Option<MetadataLog>> {
+pub fn newest_log<'a>(directories: impl Iterator<Item = &'a Path>) -> Outcome<Option<MetadataLog>> {
     let mut newest: Option<MetadataLog> = None;
     for directory in directories {
-        if !has_metadata_of_kafka(directory.path())? {
+        if !has_metadata_of_kafka(directory)? {
             continue;
         }
-        let path = directory.path().join(KRAFT_DIRECTORY);
+        let path = directory.join(KRAFT_DIRECTORY);
         let log = metadata_log::read(&path).map_err(|error| {
             Error::failure(format!("the cluster's metadata cannot be read: {error}"))
                 .help("the metadata log of another broker or controller may be intact")
@@ -323,29 +367,25 @@ fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid
     Ok(())
 }
 
-/// Kafka creates the log of a replica immediately. If it is missing, the directory was copied incompletely.
-fn check_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -> Outcome {
-    let brokers: BTreeSet<i32> = directories.iter().map(|directory| directory.meta.node_id).collect();
-    let logs = logs_in(directories).map(|(it, log)| (it.meta.node_id, log.topic_id, log.partition.partition));
-    let logs: BTreeSet<_> = logs.collect();
-    for (id, topic) in &metadata.topics {
-        for partition in topic.partitions.values() {
-            for broker in brokers.iter().filter(|broker| partition.replicas.contains(broker)) {
-                if !logs.contains(&(*broker, *id, partition.partition_id)) {
-                    return Err(Error::failure(format!(
-                        "the directories of broker {broker} have no log of {}-{}",
-                        topic.name, partition.partition_id
-                    ))
-                    .help("name all directories in its log.dirs; if they are copies, copy them again")
-                    .help(
-                        "if the broker was killed while the topic was created, start it once more and stop \
-                         it",
-                    ));
-                }
-            }
-        }
-    }
-    Ok(())
+fn left_out(directory: &SourceDirectory, image: &ClusterImage) -> impl Iterator<Item = Difference> {
+    let unknown = directory.logs.iter().filter(|log| !image.topics.contains_key(&log.topic_id));
+    let names = unknown.map(|log| log.partition.to_string()).chain(directory.others.iter().cloned());
+    names.map(|name| Difference {
+        what: format!("directory {name}"),
+        why: format!(
+            "left out: the cluster's metadata has no such partition on broker {}",
+            directory.meta.node_id
+        ),
+    })
+}
+
+fn conversions(directories: &[SourceDirectory]) -> Option<Difference> {
+    let converted = logs_in(directories).filter(|(_, log)| log.converted_bytes() > 0);
+    let topics: BTreeSet<&str> = converted.map(|(_, log)| log.partition.topic.as_str()).collect();
+    (!topics.is_empty()).then(|| Difference {
+        what: format!("message formats 0 and 1 in {}", words::list(topics)),
+        why: "converted into new files of format 2".to_owned(),
+    })
 }
 
 /// ketcd's configuration without files and options.

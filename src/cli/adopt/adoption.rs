@@ -1,0 +1,117 @@
+//! The steps that all forms of `ketcd adopt` share: read the old cluster, compare the settings, and make the
+//! plan. `--check` takes the same steps, so it refuses what the adoption would refuse.
+
+use std::collections::BTreeSet;
+use std::path::PathBuf;
+
+use ketcd_base::types::BrokerId;
+use ketcd_log::adopt::{Depth, KafkaMode, only_used_by_kafka};
+use ketcd_migration::mode::{self, MetadataSource};
+use ketcd_migration::zookeeper::ZooKeeperCluster;
+
+use super::plan::Plan;
+use super::settings::BothSettings;
+use super::source::{Brokers, SourceCluster, SourceKind, newest_log, read_directories};
+use super::zookeeper::ZooKeeperAccess;
+use crate::prelude::*;
+
+/// What the user has asked to adopt.
+pub struct Adoption {
+    /// The old log directories.
+    pub old: Vec<PathBuf>,
+    /// The brokers that `--without-broker` names.
+    pub dead: BTreeSet<BrokerId>,
+    pub depth: Depth,
+    pub settings: BothSettings,
+    pub zookeeper: ZooKeeperAccess,
+}
+
+impl Adoption {
+    /// Makes the plan for the `new` directories. The old brokers must have stopped. With `is_part`, the other
+    /// brokers are adopted on their own machines.
+    pub async fn plan(&self, new: &[PathBuf], is_part: bool) -> Outcome<Plan> {
+        let mut original = self.read(Brokers::Stopped).await?;
+        if let Some(mismatch) = original.mismatches.first() {
+            return Err(mismatch.clone());
+        }
+
+        self.examine(&mut original, is_part)?;
+        Plan::new(original, new, is_part, self.dead.clone())
+    }
+
+    /// Reads the old directories and the cluster's metadata.
+    pub async fn read(&self, brokers: Brokers) -> Outcome<SourceCluster> {
+        let zookeeper = self.read_zookeeper(brokers).await?;
+        let directories = read_directories(&self.old, self.depth, brokers)?;
+        SourceCluster::of(directories, zookeeper)
+    }
+
+    /// Fails if the options or ketcd's settings do not fit the cluster. Adds the differences between the
+    /// settings to `original`.
+    pub fn examine(&self, original: &mut SourceCluster, is_part: bool) -> Outcome {
+        if is_part && original.brokers.len() != 1 {
+            return Err(Error::invalid("--part takes over one broker")
+                .help("name the directories of one broker only"));
+        }
+        check_not_dead(original.brokers.iter().copied(), &self.dead)?;
+
+        if original.system != SourceKind::Ketcd {
+            original.differences.extend(self.settings.compare(&original.metadata.image())?);
+        }
+        if self.depth == Depth::EveryBatch {
+            original.verify()?;
+        }
+        Ok(())
+    }
+
+    /// Where Kafka keeps its metadata according to the options and to Kafka's settings.
+    pub fn configured_source(&self) -> Option<MetadataSource> {
+        if self.zookeeper.address.is_some() {
+            return Some(MetadataSource::ZooKeeper);
+        }
+        if self.settings.kafka_has_kraft() {
+            return Some(MetadataSource::MetadataLog);
+        }
+        self.zookeeper.has_settings().then_some(MetadataSource::ZooKeeper)
+    }
+
+    /// Returns `None` if ZooKeeper does not have the cluster's current metadata.
+    async fn read_zookeeper(&self, brokers: Brokers) -> Outcome<Option<ZooKeeperCluster>> {
+        if self.source()? == MetadataSource::MetadataLog {
+            return Ok(None);
+        }
+
+        let cluster = self.zookeeper.read(&self.dead, brokers).await?;
+        let cluster = cluster.ok_or_else(|| {
+            Error::failure("this broker keeps its metadata in ZooKeeper")
+                .at(words::list(self.old.iter().map(|path| path.display())))
+                .help("add the value of its zookeeper.connect: --zookeeper HOSTS[/CHROOT]")
+                .help("if it has migrated to KRaft, also name the directory in its metadata.log.dir")
+        })?;
+        Ok(Some(cluster))
+    }
+
+    fn source(&self) -> Outcome<MetadataSource> {
+        let began_with_zookeeper = |path: &&PathBuf| only_used_by_kafka(path) == Some(KafkaMode::ZooKeeper);
+        let configured = self.configured_source();
+        let Some(directory) = self.old.iter().find(began_with_zookeeper) else {
+            let needs_zookeeper = self.old.is_empty() || self.zookeeper.address.is_some();
+            return Ok(if needs_zookeeper { MetadataSource::ZooKeeper } else { MetadataSource::MetadataLog });
+        };
+
+        let log = match newest_log(self.old.iter().map(PathBuf::as_path)) {
+            // What a reverted migration has left need not be readable.
+            Err(_) if configured == Some(MetadataSource::ZooKeeper) => None,
+            log => log?,
+        };
+        mode::choose(configured, log.as_ref().map(|log| &log.metadata))
+            .map_err(|doubt| Error::failure(doubt.to_string()).at(directory.display()).help(doubt.repair()))
+    }
+}
+
+/// Fails if one of the brokers whose logs are `present` is said to be `dead`.
+pub fn check_not_dead(mut present: impl Iterator<Item = BrokerId>, dead: &BTreeSet<BrokerId>) -> Outcome {
+    let Some(broker) = present.find(|broker| dead.contains(broker)) else { return Ok(()) };
+    Err(Error::invalid(format!("--without-broker names broker {broker}, but its logs are here"))
+        .help("name only brokers whose logs are lost, or leave out that broker's directories"))
+}

@@ -1,0 +1,250 @@
+//! `ketcd adopt --check`: runs the checks of the adoption and of a broker's start while Kafka still serves
+//! clients. It writes, locks and binds nothing.
+//!
+//! The check has no refusals of its own. It takes the steps of [`Adoption`], [`Disks`] and [`Start`], and
+//! lists the steps for which it lacks something.
+
+use std::collections::BTreeSet;
+use std::io;
+use std::path::PathBuf;
+use std::time::Duration;
+
+use ketcd_base::sys::files::owner::continue_as_owner_of;
+use ketcd_base::sys::files::read;
+use ketcd_base::types::BrokerId;
+use ketcd_log::format::file_names::META_PROPERTIES;
+use ketcd_metadata::image::ClusterImage;
+use ketcd_migration::mode::MetadataSource;
+use ketcd_migration::replicas::{self, Difference, brokers_with_replicas};
+
+use super::adoption::Adoption;
+use super::disks::{Disks, check_creatable, is_on_same_mount};
+use super::new_directory::check_readable;
+use super::source::{Brokers, SourceCluster};
+use super::start::{self, Start};
+use super::summary::{with_differences, with_section};
+use super::{AdoptArgs, in_etcd};
+use crate::prelude::*;
+
+/// The time that a running Kafka gets to create or delete the logs that its metadata has announced.
+const SETTLES_WITHIN: Duration = Duration::from_secs(2);
+
+/// The result of a check that has passed.
+#[derive(Default)]
+struct Report {
+    differences: Vec<Difference>,
+    unchecked: Vec<Difference>,
+}
+
+/// Runs `--check`.
+pub async fn run(args: &AdoptArgs) -> Outcome {
+    let mut adoption = args.adoption()?;
+    let mut report = Report::default();
+    if args.wait {
+        adoption.old = in_etcd::find_directories(&args.directories)?;
+        if in_etcd::is_ready(&args.data, &adoption.old)? {
+            return Ok(());
+        }
+    } else if adoption.old.is_empty() {
+        adoption.old = readable(adoption.settings.directories_of_kafka());
+    }
+
+    let original = read_cluster(&adoption, args.part || args.wait, &mut report).await?;
+    let start = Start::check(&adoption.settings.ketcd).await?;
+    let cluster_id = original.as_ref().map_or("", |original| &original.cluster_id);
+    if let Some(why) = start.check_etcd(cluster_id).await? {
+        report.skip("etcd", why);
+    }
+
+    if let Some(original) = &original {
+        let image = original.metadata.image();
+        check_other_brokers(original, &image, &adoption.dead, args.wait, &mut report)?;
+        if !adoption.old.is_empty() {
+            check_own_brokers(args, &adoption, original, &start, &mut report)?;
+        }
+    }
+
+    report.differences.extend(start.warnings);
+    report.skip(
+        "ports",
+        "Kafka still uses them, so ketcd does not try to bind its listeners and its admin port",
+    );
+    report.print(args.output)
+}
+
+/// Returns the directories that Kafka's file names, if they are on this machine and this user may read them.
+fn readable(directories: Vec<PathBuf>) -> Vec<PathBuf> {
+    let is_here = directories.iter().any(|path| read::exists(&path.join(META_PROPERTIES)));
+    let is_forbidden = |path: &PathBuf| {
+        read::directory(path).is_err_and(|error| error.kind() == io::ErrorKind::PermissionDenied)
+    };
+    if is_here && !directories.iter().any(is_forbidden) { directories } else { Vec::new() }
+}
+
+/// Reads as much of the cluster as is here, and compares the settings. Returns `None` if neither a directory
+/// nor ZooKeeper has the cluster's metadata.
+async fn read_cluster(
+    adoption: &Adoption,
+    is_part: bool,
+    report: &mut Report,
+) -> Outcome<Option<SourceCluster>> {
+    if adoption.old.is_empty() {
+        report.skip(
+            "Kafka's log directories",
+            "they are not here, or this user may not read them. Run the check on each broker's machine",
+        );
+        if adoption.configured_source() != Some(MetadataSource::ZooKeeper) {
+            report.skip("topics, ACLs and dynamic settings", "the metadata log is in those directories");
+            report.differences = adoption.settings.compare(&ClusterImage::default())?;
+            return Ok(None);
+        }
+    }
+
+    let mut original = read_settled(adoption).await?;
+    adoption.examine(&mut original, is_part && !adoption.old.is_empty())?;
+    report.differences.append(&mut original.differences);
+    Ok(Some(original))
+}
+
+/// Reads the cluster. Logs and metadata disagree for a moment when Kafka creates or deletes a topic, so a
+/// mismatch counts only if a second reading has it too.
+async fn read_settled(adoption: &Adoption) -> Outcome<SourceCluster> {
+    let first = adoption.read(Brokers::MayRun).await?;
+    if first.mismatches.is_empty() {
+        return Ok(first);
+    }
+
+    tokio::time::sleep(SETTLES_WITHIN).await;
+    let second = adoption.read(Brokers::MayRun).await?;
+    match second.mismatches.iter().find(|mismatch| first.mismatches.contains(mismatch)) {
+        Some(mismatch) => Err(mismatch.clone()),
+        None => Ok(second),
+    }
+}
+
+/// Reports on the brokers whose directories are not here. With `waits_for_all`, as with `--wait`, a broker
+/// that is down blocks the move.
+fn check_other_brokers(
+    original: &SourceCluster,
+    image: &ClusterImage,
+    dead: &BTreeSet<BrokerId>,
+    waits_for_all: bool,
+    report: &mut Report,
+) -> Outcome {
+    let others = &(&brokers_with_replicas(image) - &original.brokers) - dead;
+    if !others.is_empty() && !original.brokers.is_empty() {
+        report.skip(
+            format!("the log directories of {}", brokers(&others)),
+            "run the check on each broker's machine",
+        );
+    }
+
+    // If no broker runs, Kafka has been stopped for the move.
+    let down = if original.running.is_empty() { BTreeSet::new() } else { &others - &original.running };
+    if waits_for_all && !down.is_empty() {
+        return Err(Error::failure(format!(
+            "--join would wait for {}: down, but with replicas",
+            brokers(&down)
+        ))
+        .help("start all brokers")
+        .help(in_etcd::without_broker_help(&down)));
+    }
+
+    report.differences.extend(down.iter().map(|broker| Difference {
+        what: format!("broker {broker}"),
+        why: format!("is down. Adopt its directories too, or see what --without-broker {broker} loses"),
+    }));
+    report.differences.extend(dead.intersection(&original.running).map(|broker| Difference {
+        what: format!("broker {broker}"),
+        why: "still runs, although --without-broker names it".to_owned(),
+    }));
+    report.differences.extend(replicas::losses(image, dead));
+    Ok(())
+}
+
+/// Checks the new directories and the id of the brokers whose old directories are here.
+fn check_own_brokers(
+    args: &AdoptArgs,
+    adoption: &Adoption,
+    original: &SourceCluster,
+    start: &Start,
+    report: &mut Report,
+) -> Outcome {
+    if original.directories.iter().any(|directory| !directory.was_clean) {
+        report.skip(
+            "the ends of the logs, and which replicas are complete",
+            "that needs a stopped Kafka. After a kill, the active segments also need space for a copy",
+        );
+    }
+
+    let keys = start.config.broker();
+    let has_own_log_dirs = adoption.settings.sets_log_dirs()
+        && !keys.log_dirs.iter().any(|path| start::is_among(path, &adoption.old));
+    let mut new = &args.data;
+    if let [broker] = *Vec::from_iter(&original.brokers) {
+        start::check_node_id(keys, *broker)?;
+        if has_own_log_dirs && new.is_empty() {
+            new = &keys.log_dirs;
+        }
+        if has_own_log_dirs || args.wait {
+            start::check_log_dirs(keys, new)?;
+        }
+    }
+
+    if new.is_empty() {
+        report.skip("the new directory, and the free space for it", name_new_directories(original));
+        return Ok(());
+    }
+    report.differences.extend(Disks::new(original, &original.metadata.image(), new)?.differences());
+    check_permissions(&adoption.old, new, args.wait)
+}
+
+fn name_new_directories(original: &SourceCluster) -> &'static str {
+    let with_logs: Vec<_> = original.directories.iter().filter(|old| !old.logs.is_empty()).collect();
+    if with_logs.is_sorted_by(|one, next| is_on_same_mount(one.path(), next.path())) {
+        "name it with --data NEW"
+    } else {
+        "Kafka has several disks, so name a new directory on each with --data NEW,NEW"
+    }
+}
+
+/// Fails if the user who would write the `new` directories may not do so, or may not read the `old` ones.
+/// A pod that runs the check has its volume mounted read-only, which `accepts_read_only`.
+fn check_permissions(old: &[PathBuf], new: &[PathBuf], accepts_read_only: bool) -> Outcome {
+    for path in new {
+        match check_creatable(path) {
+            Err(error) if accepts_read_only && error.kind() == io::ErrorKind::ReadOnlyFilesystem => {}
+            checked => checked.map_err(|error| Error::cannot_write(path, &error))?,
+        }
+    }
+
+    let Some(first) = new.first().filter(|path| read::exists(path)) else { return Ok(()) };
+    continue_as_owner_of(first).map_err(|error| Error::cannot_write(first, &error))?;
+    old.iter().try_for_each(|path| check_readable(path, first))
+}
+
+fn brokers(ids: &BTreeSet<BrokerId>) -> String {
+    format!("{} {}", if ids.len() == 1 { "broker" } else { "brokers" }, words::list(ids))
+}
+
+impl Report {
+    fn skip(&mut self, what: impl Into<String>, why: impl Into<String>) {
+        self.unchecked.push(Difference { what: what.into(), why: why.into() });
+    }
+
+    /// Prints the report. In JSON, it is one list of differences.
+    fn print(&self, output: OutputArgs) -> Outcome {
+        let unchecked = self.unchecked.iter().map(|Difference { what, why }| Difference {
+            what: what.clone(),
+            why: format!("not checked: {why}"),
+        });
+        let all: Vec<Difference> = self.differences.iter().cloned().chain(unchecked).collect();
+
+        output.print(&all, |_| {
+            let verdict =
+                "ketcd's settings keep and protect as much as Kafka's, and a broker starts with them";
+            let text = with_differences(Screen::line(verdict), &self.differences);
+            with_section(text, "Not checked", &self.unchecked)
+        })
+    }
+}

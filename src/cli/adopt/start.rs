@@ -1,0 +1,115 @@
+//! Finds out whether a broker would start with ketcd's settings, without starting one.
+//!
+//! It calls the functions that a start calls before it binds a port or opens a log directory.
+
+use std::path::PathBuf;
+use std::sync::Arc;
+
+use ketcd_base::types::{BrokerId, Clock};
+use ketcd_config::{self as config, BrokerConfig, Config, Entry, EtcdEndpoints, LoadOptions};
+use ketcd_metadata::MetadataError;
+use ketcd_metadata::backup::Backup;
+use ketcd_metadata::copy::{self, Purpose, TargetState};
+use ketcd_metadata::inspect::StoredCluster;
+use ketcd_metadata::keys::{ClusterValue, Keys};
+use ketcd_migration::replicas::Difference;
+use ketcd_node::options::etcd_servers;
+use ketcd_node::security::Security;
+
+use crate::config::refuse;
+use crate::prelude::*;
+use crate::run::start_error;
+
+const ENDPOINTS: &str = "etcd.endpoints";
+/// Takes the place of [`ENDPOINTS`] in Kafka's own file. Nothing connects to it.
+const UNKNOWN_ETCD: &str = "https://etcd.invalid:2379";
+
+/// Settings with which a broker starts.
+pub struct Start {
+    pub config: Arc<Config>,
+    /// The warnings that the broker would log.
+    pub warnings: Vec<Difference>,
+    has_endpoints: bool,
+}
+
+impl Start {
+    /// Fails with the error of a broker that would not start with `options`.
+    pub async fn check(options: &LoadOptions) -> Outcome<Self> {
+        let has_endpoints = config::inspect(options).0.is_set_by_user(ENDPOINTS);
+        let mut options = options.clone();
+        if !has_endpoints {
+            options.flags.push(Entry::of_flag("--check", ENDPOINTS, UNKNOWN_ETCD.to_owned()));
+        }
+
+        let config = config::load(&options).map_err(|errors| refuse(&errors))?;
+        let keys = config.broker();
+        let security = Security::load(keys).await.map_err(|error| start_error(&error))?;
+        if keys.admin_listen.is_some() {
+            security.admin(keys).map_err(|error| start_error(&error))?;
+        }
+
+        let of_settings = config.warnings().iter().map(|problem| problem.headline.clone());
+        let warnings = of_settings.chain(security.certificate_warnings(keys));
+        let warnings =
+            warnings.map(|why| Difference { what: "warning at the start".to_owned(), why }).collect();
+        Ok(Self { config: Arc::new(config), warnings, has_endpoints })
+    }
+
+    /// Fails if etcd would refuse the metadata of the cluster `cluster_id`. Returns why that could not be
+    /// checked, if so.
+    pub async fn check_etcd(&self, cluster_id: &str) -> Outcome<Option<String>> {
+        let keys = self.config.broker();
+        if !self.has_endpoints {
+            let needs_tls = keys.is_secured() && !self.config.settings().boolean("etcd.insecure");
+            let tls = if needs_tls {
+                ". Your clients log in, so a broker will refuse an etcd without TLS"
+            } else {
+                ""
+            };
+            return Ok(Some(format!("ketcd's settings have no {ENDPOINTS}{tls}")));
+        }
+        let EtcdEndpoints::Servers(endpoints) = &keys.etcd.endpoints else { return Ok(None) };
+
+        match self.ask_etcd(endpoints, cluster_id).await {
+            Ok(()) => Ok(None),
+            Err(MetadataError::Unreachable { why, .. }) => Ok(Some(format!("it cannot be reached: {why}"))),
+            Err(error @ MetadataError::AlreadyExists { .. }) => Err(Error::failure(error.to_string())
+                .help("if it is left from an earlier attempt, begin with an empty etcd, or with another cluster.name")),
+            Err(error) => Err(start_error(&error.into())),
+        }
+    }
+
+    async fn ask_etcd(&self, endpoints: &[String], cluster_id: &str) -> Result<(), MetadataError> {
+        let keys = Keys::under(&self.config.broker().etcd.prefix);
+        let stored = StoredCluster::new(etcd_servers(&self.config, endpoints), keys)?;
+
+        // The request fails fast, while the load of a whole cluster would be tried again.
+        stored.cluster_id().await?;
+        let now = Clock::system().now_ms();
+        let adopted = Backup::new(ClusterValue::new(cluster_id.to_owned(), now), 1, now);
+        copy::admits(&stored, &TargetState::read(&stored).await?, &adopted, Purpose::Move).await.map(drop)
+    }
+}
+
+/// Fails if ketcd's settings `keys` have another id than `broker`.
+pub fn check_node_id(keys: &BrokerConfig, broker: BrokerId) -> Outcome {
+    let Some(id) = keys.node_id.filter(|id| *id != broker) else { return Ok(()) };
+    Err(Error::failure(format!("the directories are those of broker {broker}, but node.id is {id}"))
+        .help("brokers keep their ids: set node.id, for example to {100+ordinal} in a pod"))
+}
+
+/// Fails if `log.dirs` in ketcd's settings `keys` lacks one of the `new` directories. The broker would then
+/// not serve it.
+pub fn check_log_dirs(keys: &BrokerConfig, new: &[PathBuf]) -> Outcome {
+    if new.iter().all(|path| is_among(path, &keys.log_dirs)) {
+        return Ok(());
+    }
+    Err(Error::failure("ketcd's log.dirs does not name the new directory")
+        .help(format!("set log.dirs={}", words::list(new.iter().map(|path| path.display())))))
+}
+
+/// Whether `paths` name the directory `path`, which need not exist.
+pub fn is_among(path: &PathBuf, paths: &[PathBuf]) -> bool {
+    let resolved = |path: &PathBuf| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+    paths.iter().any(|other| resolved(other) == resolved(path))
+}
