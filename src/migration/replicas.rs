@@ -133,12 +133,17 @@ pub fn losses(image: &ClusterImage, dead: &BTreeSet<BrokerId>) -> Vec<Difference
         dead.intersection(&with_replicas).map(|broker| dropped_replicas(image, *broker)).collect();
 
     for topic in image.topics.values().filter(|topic| !topic.deleting) {
-        let lost = topic.partitions.iter().zip(0..).filter(|(partition, _)| is_only_on(partition, dead));
-        let lost = list(lost.map(|(_, index)| TopicPartition::new(topic.name.clone(), index)));
-        if lost.is_empty() {
-            continue;
+        for (partition, index) in topic.partitions.iter().zip(0..) {
+            let what = format!("{}-{index}", topic.name);
+            losses.extend(loss_of(topic, partition, dead).map(|why| Difference { what, why }));
         }
+    }
+    losses
+}
 
+/// Says which records of a partition are lost with the `dead` brokers, if any.
+fn loss_of(topic: &TopicImage, partition: &PartitionImage, dead: &BTreeSet<BrokerId>) -> Option<String> {
+    if is_only_on(partition, dead) {
         let content = match topic.name.as_str() {
             "__consumer_offsets" => "the committed offsets of the groups there are lost",
             "__transaction_state" => {
@@ -146,9 +151,16 @@ pub fn losses(image: &ClusterImage, dead: &BTreeSet<BrokerId>) -> Vec<Difference
             }
             _ => "all records there are lost, and new ones begin at offset 0",
         };
-        losses.push(Difference { what: lost, why: format!("only dead brokers had a replica: {content}") });
+        return Some(format!("only dead brokers had a replica: {content}"));
     }
-    losses
+
+    let complete: Vec<_> = partition.isr.iter().chain(&partition.elr).collect();
+    if !complete.is_empty() && complete.iter().all(|replica| dead.contains(&replica.id)) {
+        let why =
+            "only dead brokers were in sync: the records that the other replicas had not copied are lost";
+        return Some(why.to_owned());
+    }
+    None
 }
 
 fn is_only_on(partition: &PartitionImage, brokers: &BTreeSet<BrokerId>) -> bool {
