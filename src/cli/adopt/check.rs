@@ -51,6 +51,9 @@ pub async fn run(args: &AdoptArgs) -> Outcome {
 
     let original = read_cluster(&adoption, args.part || args.wait, &mut report).await?;
     let start = Start::check(&adoption.settings.ketcd).await?;
+    if args.wait {
+        in_etcd::endpoints(&start.config)?;
+    }
     let cluster_id = original.as_ref().map_or("", |original| &original.cluster_id);
     if let Some(why) = start.check_etcd(cluster_id).await? {
         report.skip("etcd", why);
@@ -178,8 +181,10 @@ fn check_own_brokers(
     }
 
     let keys = start.config.broker();
+    // If ketcd has Kafka's own file, its `log.dirs` says nothing about the new directories.
+    let of_kafka = [adoption.old.clone(), adoption.settings.directories_of_kafka()].concat();
     let has_own_log_dirs = adoption.settings.sets_log_dirs()
-        && !keys.log_dirs.iter().any(|path| start::is_among(path, &adoption.old));
+        && !keys.log_dirs.iter().all(|path| start::is_among(path, &of_kafka));
     let mut new = &args.data;
     if let [broker] = *Vec::from_iter(&original.brokers) {
         start::check_node_id(keys, *broker)?;

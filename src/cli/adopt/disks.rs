@@ -1,7 +1,6 @@
 //! Decides which new directory gets the logs of each old one, and checks that the new directories can take
 //! them. Hard links cannot leave a mount, so a broker with several disks needs a new directory on each.
 
-use std::collections::BTreeMap;
 use std::io;
 use std::path::{Path, PathBuf};
 
@@ -111,33 +110,31 @@ impl Disks {
             return Ok(());
         }
 
-        let mut needed_on_device = BTreeMap::new();
-        for transfer in &self.transfers {
-            let Some(parent) = existing(&transfer.new) else { continue };
-            let failed = |error: io::Error| Error::failure(error.to_string()).at(parent.display());
-            let volume = Volume::open_existing(parent).map_err(failed)?;
-            let may_reflink =
-                may_have_reflinks(parent) && have_same(Volume::device_id, &transfer.old, parent);
+        for root in &self.new {
+            let Some(parent) = existing(root) else { continue };
+            let space = Volume::open_existing(parent).and_then(|volume| volume.space());
+            let space = space.map_err(|error| Error::failure(error.to_string()).at(parent.display()))?;
 
-            let device = volume.device_id().map_err(failed)?;
-            let (_, needed, _) = needed_on_device.entry(device).or_insert((
-                &transfer.new,
-                0,
-                volume.space().map_err(failed)?.usable_bytes,
-            ));
-            *needed += transfer.bytes_to_write(may_reflink || transfer.can_link());
+            let here = self.transfers.iter().filter(|it| have_same(Volume::device_id, &it.new, root));
+            let needed_bytes = here.map(Transfer::certain_copy_bytes).sum();
+            if space.usable_bytes < needed_bytes {
+                return Err(no_space(needed_bytes, space.usable_bytes).at(root.display()));
+            }
         }
-
-        match needed_on_device.into_values().find(|(_, needed, free)| needed > free) {
-            Some((new, needed, free)) => Err(no_space(needed, free).at(new.display())),
-            None => Ok(()),
-        }
+        Ok(())
     }
 }
 
 impl Transfer {
     fn can_link(&self) -> bool {
         is_on_same_mount(&self.old, &self.new) && self.other_owner().is_none()
+    }
+
+    /// The bytes that neither hard links nor reflinks can share.
+    fn certain_copy_bytes(&self) -> u64 {
+        let may_reflink = existing(&self.new).is_some_and(may_have_reflinks)
+            && have_same(Volume::device_id, &self.old, &self.new);
+        self.bytes_to_write(may_reflink || self.can_link())
     }
 
     const fn bytes_to_write(&self, is_shared: bool) -> u64 {

@@ -24,7 +24,7 @@ pub fn is_overridden(image: &ClusterImage, name: &str) -> bool {
 /// Describes each dynamic setting of the brokers in `image`, with the value that it overrides in ketcd's
 /// `settings`.
 pub fn overrides(image: &ClusterImage, settings: &Settings) -> Vec<Difference> {
-    // An empty set of brokers stands for the default of all brokers.
+    // The key is the name, whether single brokers have the setting, and its value.
     let mut found: BTreeMap<(&str, bool, &str), BTreeSet<BrokerId>> = BTreeMap::new();
     for (entity, entries) in &image.configs {
         let broker = match entity {
@@ -41,6 +41,7 @@ pub fn overrides(image: &ClusterImage, settings: &Settings) -> Vec<Difference> {
     found.into_iter().map(|((name, _, value), brokers)| describe(name, value, &brokers, settings)).collect()
 }
 
+/// Describes a dynamic setting of some `brokers`. If there are none, it is the default for all brokers.
 fn describe(name: &str, value: &str, brokers: &BTreeSet<BrokerId>, settings: &Settings) -> Difference {
     let (place, option) = match *Vec::from_iter(brokers) {
         [] => ("by default on all brokers".to_owned(), String::new()),

@@ -53,11 +53,7 @@ struct Etcd {
 impl Etcd {
     fn new(args: &AdoptArgs) -> Outcome<Self> {
         let config = Arc::new(config::load(&args.settings.of_ketcd()).map_err(|errors| refuse(&errors))?);
-        let EtcdEndpoints::Servers(endpoints) = &config.broker().etcd.endpoints else {
-            return Err(Error::invalid("parts cannot meet in an embedded etcd").help("set etcd.endpoints"));
-        };
-
-        let connection = etcd_servers(&config, endpoints);
+        let connection = etcd_servers(&config, endpoints(&config)?);
         let stored = StoredCluster::new(connection.clone(), Keys::under(&config.broker().etcd.prefix))
             .map_err(failed)?;
         Ok(Self { config, connection, stored, lease: None })
@@ -120,6 +116,16 @@ impl Etcd {
         .help(
             "if it is left from an earlier attempt, begin with an empty etcd, or with another cluster.name",
         ))
+    }
+}
+
+/// Returns the addresses of the etcd in which the parts meet.
+pub fn endpoints(config: &Config) -> Outcome<&[String]> {
+    match &config.broker().etcd.endpoints {
+        EtcdEndpoints::Servers(endpoints) => Ok(endpoints),
+        EtcdEndpoints::Embedded { .. } => {
+            Err(Error::invalid("parts cannot meet in an embedded etcd").help("set etcd.endpoints"))
+        }
     }
 }
 

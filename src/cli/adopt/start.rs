@@ -2,9 +2,12 @@
 //!
 //! It calls the functions that a start calls before it binds a port or opens a log directory.
 
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::Arc;
+use std::time::Duration;
 
+use futures_util::future::join_all;
+use ketcd_base::net;
 use ketcd_base::types::{BrokerId, Clock};
 use ketcd_config::{self as config, BrokerConfig, Config, Entry, EtcdEndpoints, LoadOptions};
 use ketcd_metadata::MetadataError;
@@ -23,6 +26,7 @@ use crate::run::start_error;
 const ENDPOINTS: &str = "etcd.endpoints";
 /// Takes the place of [`ENDPOINTS`] in Kafka's own file. Nothing connects to it.
 const UNKNOWN_ETCD: &str = "https://etcd.invalid:2379";
+const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// Settings with which a broker starts.
 pub struct Start {
@@ -72,7 +76,9 @@ impl Start {
 
         match self.ask_etcd(endpoints, cluster_id).await {
             Ok(()) => Ok(None),
-            Err(MetadataError::Unreachable { why, .. }) => Ok(Some(format!("it cannot be reached: {why}"))),
+            // The operator may start etcd later. But an etcd that runs and cannot be used, for example because it
+            // has no TLS, would also stop the broker.
+            Err(MetadataError::Unreachable { why, .. }) if !is_any_open(endpoints).await => Ok(Some(format!("it cannot be reached: {why}"))),
             Err(error @ MetadataError::AlreadyExists { .. }) => Err(Error::failure(error.to_string())
                 .help("if it is left from an earlier attempt, begin with an empty etcd, or with another cluster.name")),
             Err(error) => Err(start_error(&error.into())),
@@ -83,12 +89,16 @@ impl Start {
         let keys = Keys::under(&self.config.broker().etcd.prefix);
         let stored = StoredCluster::new(etcd_servers(&self.config, endpoints), keys)?;
 
-        // The request fails fast, while the load of a whole cluster would be tried again.
-        stored.cluster_id().await?;
         let now = Clock::system().now_ms();
         let adopted = Backup::new(ClusterValue::new(cluster_id.to_owned(), now), 1, now);
         copy::admits(&stored, &TargetState::read(&stored).await?, &adopted, Purpose::Move).await.map(drop)
     }
+}
+
+/// Whether something accepts connections at one of the URLs in `endpoints`.
+async fn is_any_open(endpoints: &[String]) -> bool {
+    let addresses = endpoints.iter().filter_map(|url| Some(url.split_once("://")?.1));
+    join_all(addresses.map(|address| net::connect(address, CONNECT_TIMEOUT))).await.iter().any(Result::is_ok)
 }
 
 /// Fails if ketcd's settings `keys` have another id than `broker`.
@@ -109,7 +119,7 @@ pub fn check_log_dirs(keys: &BrokerConfig, new: &[PathBuf]) -> Outcome {
 }
 
 /// Whether `paths` name the directory `path`, which need not exist.
-pub fn is_among(path: &PathBuf, paths: &[PathBuf]) -> bool {
-    let resolved = |path: &PathBuf| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
+pub fn is_among(path: &Path, paths: &[PathBuf]) -> bool {
+    let resolved = |path: &Path| path.canonicalize().or_else(|_| std::path::absolute(path)).ok();
     paths.iter().any(|other| resolved(other) == resolved(path))
 }

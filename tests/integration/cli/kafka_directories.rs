@@ -136,3 +136,25 @@ fn settings_are_checked_without_directories() {
     fs::write(&path, format!("zookeeper.connect={}", ports.address())).unwrap();
     assert!(check("num.partitions=1").1.contains("ZooKeeper cannot be read"));
 }
+
+#[test]
+fn check_refuses_an_etcd_that_runs_without_the_configured_tls_and_lists_one_that_does_not_run() {
+    let home = directory();
+    let path = home.path().join("server.properties");
+    fs::write(&path, "process.roles=broker\n").unwrap();
+    let check = |address: &str| {
+        let endpoints = format!("etcd.endpoints=https://{address}");
+        let settings = ["--set", &endpoints, "--set", "etcd.request.timeout=500"];
+        ketcd(&[["adopt", "--check", "--kafka-config", path.to_str().unwrap()], settings].concat())
+    };
+
+    let ports = harness::Ports::reserve();
+    let (code, text) = check(&ports.address());
+    assert!(code == 0 && text.contains("etcd: it cannot be reached"), "{text}");
+
+    let data = directory();
+    let listen = format!("etcd.embedded.listen={}", ports.address());
+    let _without_tls = Broker::on_etcd(data.path(), "embedded", &[&listen]).started();
+    let (code, text) = check(&ports.address());
+    assert!(code != 0 && text.contains("etcd"), "{text}");
+}
