@@ -11,6 +11,7 @@ mod doctor;
 mod etcd_members;
 mod etcd_password;
 mod exit_codes;
+mod export_space;
 mod failover;
 mod full_disk;
 mod history;

@@ -1,6 +1,8 @@
 //! `ketcd export-kraft`: the way back to Apache Kafka. Adds Kafka's metadata log to the data directories of a
 //! stopped cluster.
 
+mod shared_files;
+
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
@@ -15,6 +17,7 @@ use ketcd_metadata::backup::Backup;
 use ketcd_migration::kraft::export::{Directories, Release, export};
 use ketcd_migration::replicas::brokers_with_replicas;
 
+use self::shared_files::SharedFiles;
 use super::source::mismatches::logs_without_topic_id;
 use super::source::{Brokers, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
 use crate::prelude::*;
@@ -78,12 +81,15 @@ pub async fn run(args: ExportArgs) -> Outcome {
         }
     }
     let snapshot = export(&metadata, &places, args.kafka);
+    let shared: Vec<SharedFiles> = directories.iter().map(SharedFiles::of).collect::<Outcome<_>>()?;
+    shared_files::check_space(&shared, snapshot.bytes.len() as u64)?;
+
     let mut done = BTreeSet::new();
-    for directory in &directories {
+    for (directory, shared) in directories.iter().zip(&shared) {
         let failed = |error: std::io::Error| Error::cannot_write(directory.path(), &error);
         continue_as_owner_of(directory.path()).map_err(failed)?;
         let volume = Volume::open(directory.path()).map_err(failed)?;
-        own_files(&volume, directory).map_err(failed)?;
+        shared.replace_by_copies(&volume).map_err(failed)?;
         invalidate_segment_lists(&volume).map_err(failed)?;
         // Removes an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran
         // since then has left a file.
@@ -172,17 +178,6 @@ fn check(directory: &SourceDirectory) -> Outcome {
     }
     if !directory.was_clean {
         return Err(refused("the broker was killed").help("start it once more, and stop it with SIGTERM"));
-    }
-    Ok(())
-}
-
-/// Copies files that an adoption has hard-linked into another directory: Kafka would change them there too.
-fn own_files(volume: &std::sync::Arc<Volume>, directory: &SourceDirectory) -> std::io::Result<()> {
-    for log in &directory.logs {
-        let partition = log.partition.to_string();
-        for entry in volume.list(&partition)?.unwrap_or_default() {
-            volume.open_to_change(&Path::new(&partition).join(&entry.name).to_string_lossy())?;
-        }
     }
     Ok(())
 }
