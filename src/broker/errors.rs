@@ -143,6 +143,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::BeingReplaced
         | MetadataError::RefusedByOther
         | MetadataError::ClusterInBucket { .. }
+        | MetadataError::OtherAdoption { .. }
         | MetadataError::SharedWithKubernetes
         | MetadataError::UnsupportedFeature { .. }
         | MetadataError::InvalidOption { .. }

@@ -194,7 +194,7 @@ pub use background::io_threads::Storage;
 pub use cleaner::filter::records_from;
 pub use cleaner::{Cleaned, DelayedLog};
 pub use dirs::strays::Stray;
-pub use dirs::{DirectoryInfo, LogDirs};
+pub use dirs::{DirectoryInfo, LogDirs, UnopenedAdoption};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};
 pub use log_dir::gate::{PastRemoval, Permit};
 pub use log_dir::hang::Hang;

@@ -144,6 +144,13 @@ pub enum MetadataError {
         /// The id in etcd, or `none`.
         found: String,
     },
+    /// etcd has this broker's cluster, but not from the adoption that has written its log directories.
+    #[error(
+        "the cluster under {prefix} in etcd was not made from these log directories of broker {id}: it comes \
+         from another run of `ketcd adopt`, or that broker has run on other directories since. Nothing was \
+         changed"
+    )]
+    OtherAdoption { prefix: String, id: BrokerId },
     /// etcd's revision is lower than one that this node has seen.
     #[error(
         "etcd is at revision {now}, this node has seen {seen}: it was restored from a backup, or is another \
@@ -249,6 +256,7 @@ impl MetadataError {
             | Self::Unreadable { .. }
             | Self::DuplicateNodeId { .. }
             | Self::ClusterIdMismatch { .. }
+            | Self::OtherAdoption { .. }
             | Self::RolledBack { .. }
             | Self::ChangeRolledBack { .. }
             | Self::BeingReplaced

@@ -123,6 +123,11 @@ pub fn has_refused_rollback(directory: &Path) -> bool {
     read(&directory.join(FILE_NAME)).is_ok_and(|state| state.has_refused_rollback)
 }
 
+/// Whether a broker with this first log directory has ever tried to register.
+pub fn exists(directory: &Path) -> bool {
+    ketcd_base::sys::files::read::exists(&directory.join(FILE_NAME))
+}
+
 impl StateFile {
     /// Reads the file in `directory`, which is created if missing.
     ///

@@ -3,7 +3,8 @@
 //! [`Node::start`] builds a broker from the other crates, in this order:
 //!
 //! 1. It loads the certificates, binds the listeners, and opens the admin port.
-//! 2. It opens the log directories, and starts the embedded etcd if the configuration asks for it.
+//! 2. It opens the log directories, and starts the embedded etcd if the configuration asks for it. Before the
+//!    first start on adopted directories, it checks that etcd has the metadata of the same adoption.
 //! 3. It registers the broker in etcd, and waits until the broker has applied its first *image*, which is a
 //!    snapshot of the cluster's metadata.
 //! 4. It starts the background tasks, and begins to serve clients.
@@ -80,6 +81,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
 
 mod addresses;
+mod adoption;
 mod bucket_check;
 mod certificates;
 mod health;
@@ -168,6 +170,7 @@ impl Node {
                 }
                 None => None,
             };
+            adoption::check_etcd(&config, &clock, &waits_for).await?;
             let node_id = node_id(&config, &clock, &waits_for).await?;
             let log_dirs = open_log_dirs(&config, node_id, &clock).await?;
             let unused = LogDirsGuard(Some(Arc::clone(&log_dirs)));

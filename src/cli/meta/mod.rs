@@ -219,7 +219,15 @@ async fn copy_from(store: &EmbeddedEtcd, args: &CopyArgs) -> Outcome<Copied> {
     let from = StoredCluster::new(connection(), from).map_err(report)?;
     let to = args.etcd.stored()?;
     let backup = copy::read(&from, Clock::system().now_ms()).await.map_err(report)?;
-    copy::write(&to, &backup, Purpose::Move).await.map_err(report)
+    copy::write(&to, &backup, Purpose::Move).await.map_err(|error| match error {
+        MetadataError::AlreadyExists { .. } => report(error)
+            .help(
+                "nothing was copied: name an empty etcd with --etcd, or another cluster with --cluster, and \
+                 start the brokers with that etcd.endpoints and cluster.name",
+            )
+            .help("keep the existing cluster's metadata and log directories as long as you need its records"),
+        error => report(error),
+    })
 }
 
 fn value(entry: &Entry) -> String {

@@ -197,6 +197,16 @@ pub fn start_error(error: &anyhow::Error) -> Error {
                      (docs/etcd.md#tls-and-authentication)",
                 )
             }
+            MetadataError::OtherAdoption { .. } => config(text)
+                .help(
+                    "after a second adoption, use an empty etcd or another cluster.name, and copy the \
+                     metadata there first: ketcd meta copy --data NEW --etcd ADDRESS --cluster NAME",
+                )
+                .help("if the adoption has left this broker out, start it on empty log directories")
+                .help(
+                    "if etcd was made from these directories, for example before they were restored from a \
+                     snapshot, start once with log.dirs.accept.moved=true",
+                ),
             passing if passing.retriable() => Error::new(ErrorKind::Temporary, text),
             _ => config(text),
         };

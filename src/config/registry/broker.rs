@@ -122,7 +122,8 @@ keys! {
         /// The directories in which the broker stores its logs. Partitions are spread over them.
         log_dirs: Vec<PathBuf> = "log.dirs (list not-empty high see=log.dir)", set_later;
         /// Use log directories that were written by a pod with another name, after a StatefulSet was renamed
-        /// or volumes were moved. Afterwards they belong to this pod.
+        /// or volumes were moved. Afterwards they belong to this pod. Also skip the check that adopted log
+        /// directories and the metadata in etcd come from the same run of `ketcd adopt`.
         accept_moved: bool = "log.dirs.accept.moved = false (boolean ketcd see=log.dirs,node.id)";
         /// Interval between checks for segments to delete.
         log_retention_check_interval_ms: Millis = "log.retention.check.interval.ms = 300000 (long >=1)";

@@ -25,6 +25,7 @@ use tokio::sync::Notify;
 use uuid::Uuid;
 
 use self::housekeeping::{Housekeeper, HousekeepingState};
+pub use self::owner::UnopenedAdoption;
 use self::reserved_names::ReservedNames;
 use self::start::{Locked, Opened};
 use self::strays::Stray;

@@ -2,16 +2,44 @@
 
 use std::path::{Path, PathBuf};
 
-use ketcd_base::sys::files::small_file;
-use ketcd_base::types::BrokerId;
+use ketcd_base::sys::files::{read, small_file};
+use ketcd_base::types::{BrokerId, TopicPartition};
+use uuid::Uuid;
 
 use super::LogDirs;
+use crate::adopt::ADOPTED_FILE;
 use crate::error::OpenError;
 use crate::format::checkpoint::MetaProperties;
 use crate::format::file_names::META_PROPERTIES;
 use crate::log_dir::identity;
 
+/// Log directories that `ketcd adopt` has written, and that no broker has opened since.
+#[derive(Debug)]
+pub struct UnopenedAdoption {
+    pub cluster_id: String,
+    pub broker: BrokerId,
+    /// The incarnation that the adoption has also written to etcd, as the broker's last registration.
+    pub incarnation: Uuid,
+    pub has_logs: bool,
+}
+
 impl LogDirs {
+    /// Describes the adoption that has written one of `dirs`, if no broker has opened that directory yet. It
+    /// skips unreadable directories, which [`LogDirs::open`] reports.
+    pub fn unopened_adoption(dirs: &[PathBuf]) -> Option<UnopenedAdoption> {
+        let mut adopted = dirs.iter().filter(|directory| read::exists(&directory.join(ADOPTED_FILE)));
+        adopted.find_map(|directory| {
+            let incarnation = identity::incarnation_of_adoption(directory)?;
+            let meta = meta_in(directory).ok()??;
+            Some(UnopenedAdoption {
+                cluster_id: meta.cluster_id?,
+                broker: BrokerId(meta.node_id),
+                incarnation,
+                has_logs: dirs.iter().any(|directory| has_logs(directory)),
+            })
+        })
+    }
+
     /// The broker id in the first `meta.properties` that exists: this keeps an automatic `node.id` across
     /// restarts. [`LogDirs::open`] reports unreadable directories.
     pub fn node_id_on_disk(dirs: &[PathBuf]) -> Result<Option<BrokerId>, OpenError> {
@@ -66,6 +94,14 @@ impl LogDirs {
     pub fn cluster_id(&self) -> Option<String> {
         self.shared.log_dirs.iter().find_map(|log_dir| meta_in(&log_dir.path()).ok()??.cluster_id)
     }
+}
+
+fn has_logs(directory: &Path) -> bool {
+    let entries = read::directory(directory).unwrap_or_default();
+    let mut names = entries.iter().filter_map(|(path, _)| path.file_name()?.to_str());
+    names.any(|name| {
+        TopicPartition::from_directory_name(name).is_some() && read::is_directory(&directory.join(name))
+    })
 }
 
 /// Reads `meta.properties`; `None` if the directory is new or cannot be read.

@@ -3,7 +3,9 @@
 
 use std::collections::HashMap;
 use std::io;
+use std::path::Path;
 
+use ketcd_base::sys::files::small_file;
 use ketcd_base::sys::{Volume, host};
 use ketcd_base::types::{BrokerId, TopicPartition, random};
 use ketcd_base::warn;
@@ -234,6 +236,14 @@ pub(crate) fn last_run(volume: &Volume, node_id: BrokerId) -> LastRun {
         warn!(directory = %volume.root().display(), %error, "the run marker of the last run cannot be read");
         LastRun::default()
     })
+}
+
+/// Returns the incarnation in the run marker of an adopted directory, unless a broker has replaced it.
+pub(crate) fn incarnation_of_adoption(directory: &Path) -> Option<Uuid> {
+    let bytes = small_file::read_if_present(&directory.join(RUN_MARKER)).ok()??;
+    let marker: RunMarker = serde_json::from_slice(&bytes).ok()?;
+    // A broker writes a stamp into its markers, and an adoption does not.
+    if marker.stamp.is_none() { marker.incarnations.first().copied() } else { None }
 }
 
 /// The stamp that the lists of this directory must have.

@@ -31,6 +31,7 @@ mod passwords;
 mod pods;
 mod power;
 mod rollback;
+mod second_adoption;
 mod secrets;
 mod stop;
 mod syscalls;
