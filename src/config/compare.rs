@@ -14,6 +14,7 @@ use super::listeners::{self, PROTOCOL_MAP};
 use super::merge::{Settings, is_security_key};
 use super::problem::{Problem, Severity};
 use super::registry::{BROKER_KEYS, ListenerConfig, TOPIC_KEYS};
+use super::security::plug_ins::{AUTHORIZER, PRINCIPAL_BUILDER, PlugIn, STANDARD_AUTHORIZER};
 
 /// The topic settings that decide when records are deleted.
 pub const RETENTION_KEYS: [&str; 5] =
@@ -21,14 +22,24 @@ pub const RETENTION_KEYS: [&str; 5] =
 /// The broker setting that decides when committed offsets are deleted.
 pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
-const AUTHORIZER: &str = "authorizer.class.name";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
+/// The settings that decide whom a listener admits, and under which name. Each listener can have its own.
+const LOGIN_RULES: [&str; 8] = [
+    "connections.max.reauth.ms",
+    "sasl.oauthbearer.expected.audience",
+    "sasl.oauthbearer.expected.issuer",
+    "sasl.oauthbearer.sub.claim.name",
+    "ssl.cipher.suites",
+    "ssl.client.auth",
+    "ssl.enabled.protocols",
+    "ssl.principal.mapping.rules",
+];
 
 /// A setting with which the new cluster would keep or protect less than the old one.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Regression {
     pub what: String,
-    /// What to set in the new cluster.
+    /// What the operator does about it, as a whole sentence.
     pub repair: String,
 }
 
@@ -62,12 +73,19 @@ fn is_compared(name: &str) -> bool {
     broker_keys.any(|synonym| synonym.name == name)
         || ["listeners", OFFSETS_RETENTION, AUTHORIZER, ALLOW_EVERYONE, PROTOCOL_MAP].contains(&name)
         || name.ends_with("ssl.client.auth")
+        || name.ends_with(PRINCIPAL_BUILDER)
 }
 
 /// Lists what brokers with the settings `new` would delete sooner, or would no longer enforce, than brokers
 /// with the settings `old`. The `dynamic` values move with the cluster, so they apply to both.
 pub fn regressions(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec<Regression> {
-    [of_retention(old, new, dynamic), Vec::from_iter(of_acls(old, new)), of_logins(old, new)].concat()
+    [
+        of_retention(old, new, dynamic),
+        of_plug_ins(old, new),
+        Vec::from_iter(of_acls(old, new)),
+        of_logins(old, new),
+    ]
+    .concat()
 }
 
 fn of_retention(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec<Regression> {
@@ -78,10 +96,40 @@ fn of_retention(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec<Re
         });
         keeps_less(&old, &new).then(|| Regression {
             what: format!("a retention would shrink: {name} would be {new} instead of {old}"),
-            repair: format!("{}={old}", key_for_all_topics(name)),
+            repair: format!("set {}={old}", key_for_all_topics(name)),
         })
     };
     RETENTION_KEYS.into_iter().chain([OFFSETS_RETENTION]).filter_map(compare).collect()
+}
+
+/// Finds the plug-ins without which the ACLs do not protect what the old cluster has protected. No setting of
+/// the new cluster replaces a plug-in of the old one, so the operator confirms its loss in the old settings.
+fn of_plug_ins(old: &Settings, new: &Settings) -> Vec<Regression> {
+    let mut found = Vec::new();
+    for plug_in in PlugIn::all_in(old) {
+        let PlugIn { setting, class, .. } = &plug_in;
+        let repair = match plug_in.key() {
+            AUTHORIZER => format!(
+                "write the rules of {class} as ACLs, and then set {AUTHORIZER}={STANDARD_AUTHORIZER} in \
+                 Kafka's settings; --kafka-config may name a copy of Kafka's file"
+            ),
+            PRINCIPAL_BUILDER if old.text(AUTHORIZER).is_some() => format!(
+                "make sure that the ACLs name each client as User:NAME, with the name of its login or its \
+                 certificate, and then remove {setting} from Kafka's settings; --kafka-config may name a \
+                 copy of Kafka's file"
+            ),
+            _ => continue,
+        };
+        let what = format!("Kafka has {setting}={class}, which ketcd cannot run: {}", plug_in.consequence());
+        found.push(Regression { what, repair });
+    }
+
+    let authorizer = PlugIn::all_in(new).into_iter().find(|plug_in| plug_in.key() == AUTHORIZER);
+    found.extend(authorizer.map(|PlugIn { class, .. }| Regression {
+        what: format!("ketcd's settings have {AUTHORIZER}={class}, whose rules ketcd would not enforce"),
+        repair: format!("set {AUTHORIZER}={STANDARD_AUTHORIZER}"),
+    }));
+    found
 }
 
 fn of_acls(old: &Settings, new: &Settings) -> Option<Regression> {
@@ -89,13 +137,13 @@ fn of_acls(old: &Settings, new: &Settings) -> Option<Regression> {
     if new.text(AUTHORIZER).is_none() {
         return Some(Regression {
             what: "ACLs would not be enforced".to_owned(),
-            repair: format!("{AUTHORIZER}=org.apache.kafka.metadata.authorizer.StandardAuthorizer"),
+            repair: format!("set {AUTHORIZER}={STANDARD_AUTHORIZER}"),
         });
     }
 
     (new.boolean(ALLOW_EVERYONE) && !old.boolean(ALLOW_EVERYONE)).then(|| Regression {
         what: "resources without ACLs would be open to everyone".to_owned(),
-        repair: format!("{ALLOW_EVERYONE}=false"),
+        repair: format!("set {ALLOW_EVERYONE}=false"),
     })
 }
 
@@ -120,7 +168,7 @@ fn of_logins(old: &Settings, new: &Settings) -> Vec<Regression> {
     opened
         .map(|ListenerConfig { name, port, .. }| Regression {
             what: format!("logins would not be enforced: the listener {name} on port {port} asks for none"),
-            repair: format!("SASL for {name} in {PROTOCOL_MAP}, or SSL with ssl.client.auth=required"),
+            repair: format!("set SASL for {name} in {PROTOCOL_MAP}, or SSL with ssl.client.auth=required"),
         })
         .collect()
 }
@@ -148,16 +196,35 @@ pub fn changes(old: &Settings, new: &Settings) -> Vec<Changed> {
     let names: BTreeSet<&str> = old.set_keys().chain(new.set_keys()).collect();
     let keys = names.into_iter().filter_map(|name| BROKER_KEYS.get(name)).filter(|key| {
         let is_own = ["node.id", "broker.", "log.dir", "listener"].iter().any(|part| key.name.contains(part));
-        let is_file_or_login = is_security_key(key.name) && key.name != "ssl.principal.mapping.rules";
-        key.takes_effect() && !key.ketcd && !key.sensitive() && !is_own && !is_file_or_login
+        key.takes_effect() && !key.ketcd && !key.sensitive() && !is_own && !is_security_key(key.name)
     });
 
     let of_keys = keys.map(|key| (key.name, [old, new].map(|settings| settings.value(key.name).to_text())));
+    let of_logins = LOGIN_RULES.map(|name| (name, [old, new].map(|settings| describe_rule(settings, name))));
     of_keys
+        .chain(of_logins)
         .chain([("listeners", [old, new].map(describe_listeners))])
         .map(|(name, [old, new])| Changed { name, old, new })
         .filter(|changed| changed.old != changed.new)
         .collect()
+}
+
+/// Lists the different values that one of [`LOGIN_RULES`] has on the listeners that use it. Returns its
+/// default if no listener does.
+fn describe_rule(settings: &Settings, name: &str) -> String {
+    let uses_rule = |ListenerConfig { security, .. }: &ListenerConfig| {
+        if name.starts_with("ssl.") { security.tls.is_some() } else { security.sasl.is_some() }
+    };
+    let values: BTreeSet<String> = listeners::bound(settings)
+        .into_iter()
+        .filter(uses_rule)
+        .map(|listener| settings.value_of_listener(&listener.name, None, name).to_text())
+        .collect();
+
+    if values.is_empty() {
+        return Settings::default().value(name).to_text();
+    }
+    Vec::from_iter(values).join(" and ")
 }
 
 fn describe_listeners(settings: &Settings) -> String {
@@ -188,7 +255,11 @@ mod tests {
 
     fn repairs(old: &str, new: &str) -> String {
         let found = regressions(&read(old).0, &read(new).0, &Dynamic::default());
-        found.into_iter().map(|one| one.repair).collect::<Vec<_>>().join(" ")
+        found
+            .into_iter()
+            .map(|one| one.repair.trim_start_matches("set ").to_owned())
+            .collect::<Vec<_>>()
+            .join(" ")
     }
 
     #[test]
@@ -221,6 +292,59 @@ mod tests {
         assert!(repairs(old, "").starts_with(AUTHORIZER));
         assert!(repairs(old, &format!("{old} {ALLOW_EVERYONE}=true")).starts_with(ALLOW_EVERYONE));
         assert_eq!(repairs(old, old), "");
+    }
+
+    #[test]
+    fn authorizer_that_is_not_kafkas_own_is_refused_on_either_side() {
+        let own = format!("{AUTHORIZER}={STANDARD_AUTHORIZER}");
+        for class in ["org.openpolicyagent.kafka.OpaAuthorizer", "com.example.StandardAuthorizer"] {
+            let foreign = format!("{AUTHORIZER}={class}");
+            assert!(repairs(&foreign, &own).contains(&format!("the rules of {class} as ACLs")));
+            assert_eq!(repairs(&own, &foreign), own);
+            assert_eq!(repairs("", &foreign), own);
+        }
+
+        for class in ["kafka.security.auth.SimpleAclAuthorizer", "StandardAuthorizer", STANDARD_AUTHORIZER] {
+            let of_kafka = format!("{AUTHORIZER}={class}");
+            assert_eq!(repairs(&of_kafka, &of_kafka), "");
+        }
+    }
+
+    #[test]
+    fn principal_builder_is_refused_if_acls_depend_on_it() {
+        let acls = format!("{AUTHORIZER}={STANDARD_AUTHORIZER} controller.listener.names=CONTROLLER");
+        for (prefix, is_refused) in
+            [("", true), ("listener.name.ssl.", true), ("listener.name.controller.", false)]
+        {
+            let builder = format!("{prefix}{PRINCIPAL_BUILDER}=com.example.Groups");
+            let repair = repairs(&format!("{acls} {builder}"), &acls);
+            assert_eq!(
+                repair.contains(&format!("remove {prefix}{PRINCIPAL_BUILDER}")),
+                is_refused,
+                "{repair}"
+            );
+            assert_eq!(repairs(&builder, ""), "");
+        }
+    }
+
+    #[test]
+    fn lost_login_rules_and_more_super_users_are_listed() {
+        let listeners = "listeners=SASL_SSL://:9093,SSL://:9094";
+        for (old, new, name) in [
+            ("sasl.oauthbearer.expected.audience=kafka", "", "sasl.oauthbearer.expected.audience"),
+            (
+                "listener.name.ssl.ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/",
+                "",
+                "ssl.principal.mapping.rules",
+            ),
+            ("listener.name.sasl_ssl.ssl.client.auth=required", "", "ssl.client.auth"),
+            ("super.users=User:a", "super.users=User:a;User:admin", "super.users"),
+        ] {
+            let old = read(&format!("{listeners} {old}")).0;
+            let new = read(&format!("{listeners} {new}")).0;
+            assert_eq!(changes(&old, &new).iter().map(|changed| changed.name).collect::<Vec<_>>(), [name]);
+            assert_eq!(changes(&old, &old), []);
+        }
     }
 
     #[test]

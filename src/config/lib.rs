@@ -53,4 +53,5 @@ pub use registry::{
     GroupConfig, ListenerConfig, OffsetReset, OutageAcks, Range, RemoteLimits, ReplicationConfig,
     ShareConfig, StoreConfig, TopicConfig, TransactionConfig,
 };
+pub use security::plug_ins::PlugIn;
 pub use sources::origin::{Entry, Mode, Origin, ReadText};

@@ -12,7 +12,7 @@ use super::key::Support;
 use super::merge::{Merger, Setting, Settings};
 use super::problem::{ConfigErrors, Problem, Severity};
 use super::registry::{AdvertisedListener, BROKER_KEYS, BrokerConfig};
-use super::security::unused;
+use super::security::{plug_ins, unused};
 use super::sources::origin::{Entry, Mode, Origin, ReadText};
 use super::sources::{advertised, environment, machine, properties, toml_file};
 use super::{broker, listeners, value};
@@ -77,6 +77,7 @@ pub fn load(options: &LoadOptions) -> Result<Config, ConfigErrors> {
     let Merger { settings, mut problems, advertised_files, without_effect, .. } = merge(options);
     let broker = broker::build(&options.env, &options.read, &settings, &mut problems);
     unused::check(&settings, &broker, &mut problems);
+    problems.extend(plug_ins::warnings(&settings));
     if problems.iter().any(|problem| problem.severity == Severity::Error) {
         return Err(ConfigErrors { problems });
     }

@@ -4,6 +4,7 @@
 //! `listener.name.NAME.MECHANISM.sasl.jaas.config`.
 
 mod oauth;
+pub(super) mod plug_ins;
 pub(super) mod unused;
 
 use std::time::Duration;

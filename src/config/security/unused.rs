@@ -6,6 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_security::sasl::listener::SecurityProtocol;
 
+use super::plug_ins::is_built_in;
 use crate::key::{Key, Support};
 use crate::merge::{Setting, Settings, is_security_key, listener_id, shown};
 use crate::problem::{Problem, Severity};
@@ -76,7 +77,7 @@ impl Unused {
         let text = setting.value.to_text();
         if matches!(key.tier, Support::NoEffect(_))
             || text == key.default.unwrap_or_default()
-            || is_built_in(key, &text)
+            || is_built_in(key.name, &text)
         {
             return;
         }
@@ -87,20 +88,6 @@ impl Unused {
             problems.push(problem.at(&setting.origin).help(hint));
         }
     }
-}
-
-/// Whether the value names a Kafka class whose function is built into ketcd.
-fn is_built_in(key: &Key, value: &str) -> bool {
-    const HANDLERS: [&str; 4] = [
-        "oauthbearer.OAuthBearerValidatorCallbackHandler",
-        "oauthbearer.secured.OAuthBearerValidatorCallbackHandler",
-        "plain.internals.PlainServerCallbackHandler",
-        "scram.internals.ScramServerCallbackHandler",
-    ];
-    key.name == "sasl.server.callback.handler.class"
-        && value
-            .strip_prefix("org.apache.kafka.common.security.")
-            .is_some_and(|class| HANDLERS.contains(&class))
 }
 
 /// What the listeners of a broker, or one of them, use.
