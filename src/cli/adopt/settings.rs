@@ -7,7 +7,7 @@ use ketcd_base::sys::files::read;
 use ketcd_config::compare::{self, Changed, Regression};
 use ketcd_config::problem::Severity;
 use ketcd_config::sources::properties;
-use ketcd_config::{self as config, ConfigErrors, Dynamic, LoadOptions, Mode, Problem, Settings};
+use ketcd_config::{self as config, ConfigErrors, Dynamic, LoadOptions, Mode, PlugIn, Problem, Settings};
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
 
@@ -195,8 +195,10 @@ fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
     let is_left_out = |name: &str| {
         name.ends_with(".class") || name.contains("policy.class") || OLD_ADDRESS_KEYS.contains(&name)
     };
-    let left_out =
-        read_properties(path, is_left_out)?.into_keys().filter(|name| !settings.is_set_by_user(name));
+    let plug_ins = PlugIn::all_in(&settings);
+    let left_out = read_properties(path, is_left_out)?.into_keys().filter(|name| {
+        !settings.is_set_by_user(name) && !plug_ins.iter().any(|plug_in| name.ends_with(plug_in.key()))
+    });
     let left_out = left_out.map(|name| {
         let why = if name.contains("class") {
             "ketcd runs no Java classes"
@@ -205,7 +207,7 @@ fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
         };
         Difference { what: format!("setting {name}"), why: format!("left out: {why}") }
     });
-    let left_out = left_out.collect();
+    let left_out = plug_ins.iter().map(lost_plug_in).chain(left_out).collect();
 
     refuse_any(problems, compare::prevents_comparison)?;
     if !["zookeeper.connect", "process.roles"].iter().any(|key| settings.is_set_by_user(key)) {
@@ -230,6 +232,13 @@ fn has_rack(path: &Path) -> Outcome<bool> {
     Ok(entries.iter().rfind(|entry| entry.name == RACK).is_some_and(|entry| !entry.value.trim().is_empty()))
 }
 
+fn lost_plug_in(plug_in: &PlugIn) -> Difference {
+    Difference {
+        what: format!("setting {}", plug_in.setting),
+        why: format!("left out: ketcd cannot run {}, so {}", plug_in.class, plug_in.consequence()),
+    }
+}
+
 fn refuse_any(mut problems: Vec<Problem>, matters: fn(&Problem) -> bool) -> Outcome {
     problems.retain(matters);
     if problems.is_empty() { Ok(()) } else { Err(refuse(&ConfigErrors { problems })) }
@@ -239,7 +248,7 @@ fn refusal(regressions: Vec<Regression>) -> Error {
     let mut error = Error::failure("ketcd's settings keep or protect less than Kafka's");
     for Regression { what, repair } in regressions {
         error.details.push(what);
-        error = error.help(format!("set {repair}"));
+        error = error.help(repair);
     }
     error.help(
         "ketcd's settings are those of --config FILE, --set and variables; in the chart, `config` and \

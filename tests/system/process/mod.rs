@@ -28,6 +28,7 @@ mod nodes;
 mod outage;
 mod outage_start;
 mod passwords;
+mod plug_ins;
 mod pods;
 mod power;
 mod rollback;
