@@ -42,7 +42,7 @@ test-all: build-needs ## Run the lints and all tests, with all clients and serve
 	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long image-sources apt-locks
 
 release-check: ## Run all that a release must pass, but not again what has passed on this commit (takes hours)
-	@$(SETUP)/release-check.sh test-all kafka-suite seeded upgrades links chaos operators kubernetes portable macos packages image release
+	@$(SETUP)/release-check.sh test-all kafka-suite seeded upgrades links chaos operators kubernetes portable macos packages image release-scripts release
 
 unit: build-needs ## Run the unit tests; CRATE=log compiles only those of one crate, and ONLY=text runs those with that text in their name
 ifeq ($(CRATE)$(ONLY),)

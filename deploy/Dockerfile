@@ -61,8 +61,11 @@ CMD ["/etc/kafka/docker/run"]
 FROM ${DEBIAN} AS files
 SHELL ["/bin/bash", "-o", "pipefail", "-c"]
 COPY --from=program /ketcd /files/usr/bin/ketcd
-RUN mkdir -p /files/etc /files/data /files/tmp \
- && ldd /files/usr/bin/ketcd | sed -n 's,^[^/]*\(/[^ ]*\).*,\1,p' | while read -r library; do cp --parents -L "$library" /files; done \
+# ldd fails for a static program that is not position-independent, as on Arm, and succeeds if a library is missing. So its status is
+# ignored, and the program has to show that it starts.
+RUN /files/usr/bin/ketcd --version \
+ && mkdir -p /files/etc /files/data /files/tmp \
+ && { ldd /files/usr/bin/ketcd || true; } | sed -n 's,^[^/]*\(/[^ ]*\).*,\1,p' | while read -r library; do cp --parents -L "$library" /files; done \
  && cp -L --parents /lib/*-linux-gnu/libnss_dns.so.2 /lib/*-linux-gnu/libnss_files.so.2 /lib/*-linux-gnu/libresolv.so.2 /files \
  && printf 'ketcd:x:65532:65532::/data:/none\n' > /files/etc/passwd \
  && printf 'hosts: files dns\n' > /files/etc/nsswitch.conf \

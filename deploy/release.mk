@@ -2,7 +2,7 @@
 
 HOST_TUPLE = $(shell rustc --print host-tuple)
 
-.PHONY: dist static image packages release release-program release-images release-chart release-checksums
+.PHONY: dist static image packages release release-program release-images release-chart release-checksums release-push release-scripts
 
 # Build target/dist/ketcd with link-time optimisation, for images and measurements.
 dist: build-needs
@@ -34,5 +34,9 @@ release-program: static
 release-images: static
 	deploy/release.sh images
 
-release-chart release-checksums: release-%:
+release-chart release-checksums release-push: release-%:
 	deploy/release.sh $*
+
+# Test the Dockerfile with small static and dynamic programs, and push a release of them to a registry on loopback. It needs root.
+release-scripts:
+	@tests/packaging/image/release.sh

@@ -1,6 +1,8 @@
 #!/usr/bin/env bash
 # release.sh program|images|chart|checksums: writes that part of a release to target/artifacts. Program and images are for this machine's
 # processor. TAG, if set, must be the version; DEBIAN names the base of the images where no registry is reached.
+# release.sh push: pushes the images of both processors and the chart from target/artifacts. buildah and helm must be logged in.
+# REGISTRY, such as ghcr.io/OWNER/REPOSITORY, is the name of the pushed image. If it is set, the chart names that image.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/../tests/setup/lib.sh"
 cd "$repository"
@@ -8,6 +10,9 @@ target=${CARGO_TARGET_DIR:-target}
 artifacts=$target/artifacts
 version=$(sed -n 's/^version = "\(.*\)"/\1/p' Cargo.toml)
 platform=linux-$(uname -m)
+# GitHub allows capitals in the name of a repository, and registries do not.
+registry=$(tr '[:upper:]' '[:lower:]' <<<"${REGISTRY:-}")
+chart_file=$artifacts/ketcd-$version.tgz
 
 # The same files give the same archive.
 archive() { tar -c --sort=name --owner=0 --group=0 --numeric-owner --mtime=@0 "${@:2}" | gzip -n >"$artifacts/$1"; }
@@ -49,6 +54,48 @@ image() {
     gzip -nf "$file"
 }
 
+chart() {
+    local root=$target/chart
+    grep -qx "appVersion: $version" deploy/helm/ketcd/Chart.yaml || die "Chart.yaml does not have appVersion: $version"
+    rm -rf "$root"
+    mkdir -p "$root"
+    cp -R deploy/helm/ketcd "$root"
+    sed -i "s|^  repository: ketcd$|  repository: ${registry:-ketcd}|" "$root/ketcd/values.yaml"
+    archive "${chart_file##*/}" --exclude=examples -C "$root" ketcd
+}
+
+# push_image NAME DESTINATION: pushes the archives of both processors under one tag.
+push_image() {
+    local list=localhost/$1-list:$version processor image
+    buildah manifest rm "$list" >/dev/null 2>&1 || true
+    buildah manifest create "$list" >/dev/null
+    for processor in x86_64 aarch64; do
+        # Debian's buildah cannot read a compressed archive.
+        gzip -dc "$artifacts/$1-image-$version-linux-$processor.tar.gz" >"$target/image.tar"
+        # Both archives have the same tag, so each image is named by its id.
+        image=$(buildah pull --quiet "docker-archive:$target/image.tar")
+        rm "$target/image.tar"
+        buildah manifest add "$list" "containers-storage:$image" >/dev/null
+    done
+    buildah manifest push --quiet --all --rm --format v2s2 "$list" "docker://$2:$version"
+}
+
+push() {
+    local file
+    [ -n "$registry" ] || die "set REGISTRY, for example to ghcr.io/OWNER/REPOSITORY"
+    { has buildah && has helm; } || die "the push needs buildah and helm"
+    for file in "$artifacts"/{ketcd,ketcd-kafka}-image-"$version"-linux-{x86_64,aarch64}.tar.gz "$chart_file"; do
+        [ -f "$file" ] || die "$file is missing, so nothing is pushed"
+    done
+    helm show values "$chart_file" | grep -xF "  repository: $registry" >/dev/null ||
+        die "the chart does not name the image $registry: write it again with the same REGISTRY"
+
+    push_image ketcd "$registry"
+    push_image ketcd-kafka "$registry/kafka"
+    # The chart comes last, so that it never names an image that is missing.
+    helm push "$chart_file" "oci://$registry/charts"
+}
+
 [ "${TAG:-v$version}" = "v$version" ] || die "the tag is $TAG, but Cargo.toml has version $version"
 mkdir -p "$artifacts"
 case ${1:-} in
@@ -65,10 +112,8 @@ case ${1:-} in
         image ketcd
         image ketcd-kafka --target kafka
         ;;
-    chart)
-        grep -qx "appVersion: $version" deploy/helm/ketcd/Chart.yaml || die "Chart.yaml does not have appVersion: $version"
-        archive "ketcd-$version.tgz" --exclude=examples -C deploy/helm ketcd
-        ;;
+    chart) chart ;;
+    push) push ;;
     checksums) (cd "$artifacts" && sha256sum -- ketcd-* >SHA256SUMS && cat SHA256SUMS) ;;
-    *) die "usage: release.sh program|images|chart|checksums" ;;
+    *) die "usage: release.sh program|images|chart|checksums|push" ;;
 esac

@@ -1,4 +1,5 @@
-# Builds the files of a release and attaches them to it, if all tests pass. Each build is a target that also runs on a developer's machine: `make release`.
+# Builds the files of a release if all tests pass, attaches them to it, and pushes the images and the chart to the repository's registry.
+# Each build is a target that also runs on a developer's machine: `make release`.
 name: release
 on:
   push:
@@ -34,7 +35,11 @@ jobs:
     needs: build
     permissions:
       contents: write
+      packages: write
+    # This runner has buildah and helm.
     runs-on: ubuntu-24.04
+    env:
+      REGISTRY: ghcr.io/${{ github.repository }}
     steps:
       - uses: actions/checkout@v4
       - uses: actions/download-artifact@v4
@@ -49,3 +54,10 @@ jobs:
         run: |
           gh release view "$TAG" || gh release create "$TAG" --verify-tag --title "ketcd $TAG" --notes "See docs/upgrades.md before you upgrade."
           gh release upload "$TAG" --clobber target/artifacts/*
+      - name: Push the images and the chart
+        env:
+          GH_TOKEN: ${{ github.token }}
+        run: |
+          buildah login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          helm registry login --username "$GITHUB_ACTOR" --password-stdin ghcr.io <<<"$GH_TOKEN"
+          make release-push
