@@ -120,6 +120,7 @@ extraBootstrapService: ""
 # rebalanced, because the old files keep their space.
 adopt:
   enabled: false
+  # Only `deploy/adopt.sh check` sets `check`, to render the pod that checks one broker.
 
 etcd:
   # bundled: three members of this chart. external: those at `endpoints`, never the control plane's.
@@ -134,6 +135,8 @@ etcd:
   # Argo CD and `helm template`, which cannot look at the members: until then no change reaches them.
   joinImage: ""
   storage: 10Gi
+  # If this is not set, storage.className applies. Empty: the cluster's default. It cannot change after the installation.
+  # storageClassName: ""
   resources:
     requests:
       cpu: 100m
@@ -207,3 +210,5 @@ backup:
   schedule: "17 * * * *"
   keep: 48
   storage: 5Gi
+  # If this is not set, storage.className applies. Empty: the cluster's default. It cannot change after the claim is created.
+  # storageClassName: ""

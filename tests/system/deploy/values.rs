@@ -11,7 +11,7 @@ use crate::deploy::rendered::{
 };
 
 /// Renders the chart with these values.
-fn with_values(values: &str) -> Option<Result<Vec<Value>, String>> {
+pub fn with_values(values: &str) -> Option<Result<Vec<Value>, String>> {
     let folder = harness::directory();
     let file = folder.path().join("values.yaml");
     std::fs::write(&file, values).unwrap();
@@ -196,6 +196,29 @@ fn etcd_has_values_of_its_own() {
         (&pod["priorityClassName"], &pod["securityContext"]["runAsUser"]),
         (&json!("high"), &json!(1000))
     );
+}
+
+#[test]
+fn etcd_and_backups_have_the_storage_class_of_the_brokers_unless_they_name_their_own() {
+    for (own, class) in [
+        ("", json!("large")),
+        ("storageClassName: null", json!("large")),
+        ("storageClassName: quick", json!("quick")),
+        ("storageClassName: ''", Value::Null),
+    ] {
+        let values =
+            format!("{{storage: {{className: large}}, etcd: {{{own}}}, backup: {{enabled: true, {own}}}}}");
+        let Some(objects) = with_values(&values).map(Result::unwrap) else { return };
+        let class_of = |set: &str| {
+            let claim = &named(&objects, "StatefulSet", set)["spec"]["volumeClaimTemplates"][0];
+            &claim["spec"]["storageClassName"]
+        };
+        let backups = named(&objects, "PersistentVolumeClaim", "ketcd-backups");
+
+        assert_eq!(class_of("ketcd"), "large", "{own}");
+        assert_eq!(class_of("ketcd-etcd"), &class, "{own}");
+        assert_eq!(backups["spec"]["storageClassName"], class, "{own}");
+    }
 }
 
 #[test]

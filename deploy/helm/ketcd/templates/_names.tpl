@@ -42,6 +42,13 @@ app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
 {{ .Values.image.repository }}:{{ .Values.image.tag | default .Chart.AppVersion }}
 {{- end }}
 
+{{- /* Takes the root, and the values of etcd or of the backups. Without a class of their own they have the brokers' class, because the
+class of an installed claim cannot change. An empty result is the cluster's default. */ -}}
+{{- define "ketcd.storageClass" -}}
+{{- $own := (last .).storageClassName }}
+{{- if kindIs "string" $own }}{{ $own }}{{ else }}{{ (first .).Values.storage.className | default "" }}{{ end }}
+{{- end }}
+
 {{- /* Where pods run, and how they get their images. */ -}}
 {{- define "ketcd.placement" -}}
 {{- range $field := list "imagePullSecrets" "nodeSelector" "tolerations" }}

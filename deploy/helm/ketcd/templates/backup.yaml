@@ -11,7 +11,7 @@ metadata:
     {{- include "ketcd.labels" . | nindent 4 }}
 spec:
   accessModes: [ReadWriteOnce]
-  {{- with .Values.storage.className }}
+  {{- with include "ketcd.storageClass" (list . .Values.backup) }}
   storageClassName: {{ . }}
   {{- end }}
   resources:

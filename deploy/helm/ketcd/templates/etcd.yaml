@@ -214,7 +214,7 @@ spec:
         name: data
       spec:
         accessModes: [ReadWriteOnce]
-        {{- with .Values.storage.className }}
+        {{- with include "ketcd.storageClass" (list . .Values.etcd) }}
         storageClassName: {{ . }}
         {{- end }}
         resources:

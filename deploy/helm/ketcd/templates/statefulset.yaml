@@ -70,12 +70,7 @@ spec:
       {{- end }}
       initContainers:
         - name: adopt
-          # Kafka's directory and the new one are in one mount, so that files are linked and not copied.
-          args: [adopt, /data, --data, /data/log, --wait, --kafka-config, /etc/ketcd/kafka/server.properties]
-          {{- include "ketcd.brokerContainer" . | nindent 10 }}
-            - name: kafka
-              mountPath: /etc/ketcd/kafka
-              readOnly: true
+          {{- include "ketcd.adoptContainer" . | nindent 10 }}
       {{- end }}
       containers:
         - name: ketcd
@@ -109,46 +104,9 @@ spec:
               scheme: HTTPS
               {{- end }}
             timeoutSeconds: 5
-      {{- if or .Values.etcd.tlsSecret .Values.security.tlsSecret .Values.resourceFiles (.Values.tiered).credentialsSecret .Values.extraVolumes (.Values.adopt).enabled }}
+      {{- with include "ketcd.brokerVolumes" (list . (printf "%s-resources" (include "ketcd.fullname" .))) | trim }}
       volumes:
-        {{- if (.Values.adopt).enabled }}
-        - name: kafka
-          secret:
-            secretName: {{ include "ketcd.fullname" . }}-adopt
-            # A pod whose volume is taken over starts without it.
-            optional: true
-        {{- end }}
-        {{- with .Values.extraVolumes }}
-        {{- toYaml . | nindent 8 }}
-        {{- end }}
-        {{- if .Values.resourceFiles }}
-        - name: resources
-          projected:
-            sources:
-              - configMap:
-                  name: {{ include "ketcd.fullname" . }}-resources
-              - secret:
-                  name: {{ include "ketcd.fullname" . }}-passwords
-                  optional: true
-        {{- end }}
-        {{- with (.Values.tiered).credentialsSecret }}
-        - name: store
-          secret:
-            secretName: {{ . }}
-        {{- end }}
-        {{- with .Values.etcd.tlsSecret }}
-        - name: etcd-tls
-          secret:
-            secretName: {{ . }}
-        {{- end }}
-        {{- with .Values.security.tlsSecret }}
-        - name: tls
-          secret:
-            secretName: {{ . }}
-        - name: users
-          secret:
-            secretName: {{ required "security.usersSecret: see docs/kubernetes.md#create-the-secrets" $.Values.security.usersSecret }}
-        {{- end }}
+        {{- . | nindent 8 }}
       {{- end }}
   # Data outlives the StatefulSet and a scale-down: what can be lost is deleted by hand.
   persistentVolumeClaimRetentionPolicy:
