@@ -106,6 +106,7 @@ describe_broker() {
     is_broker "$properties" || die "$pod is only a controller: leave it out"
     directory=$(log_directory "$properties")
     [[ $directory != *,* ]] || die "$pod has several log directories: move its replicas to one volume first"
+    [ "$(basename "$directory")" != log ] || die "$pod has its logs in $directory, but the chart needs the name log for ketcd's directory"
     metadata=$(setting 'metadata\.log\.dir' <<<"$properties")
     [ "$(dirname "${metadata:-$directory}")" = "$(dirname "$directory")" ] ||
         die "$pod has its metadata log in $metadata, which ketcd's pod will not see: move it to the volume of $directory first"
@@ -444,7 +445,7 @@ check() {
 
     [ -z "$refused" ] || die "do not stop Kafka: the adoption would be refused for these brokers:$refused"
     [ -z "$unread" ] || warn "only the settings of these brokers are checked, and not their logs:$unread"
-    echo "The check has passed for all $count brokers."
+    echo "The check has passed for each broker."
 }
 
 # Sets `dead` to the ids after --without-broker, with commas, and `arguments` to all other arguments.

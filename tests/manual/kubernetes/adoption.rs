@@ -338,7 +338,7 @@ fn empty_pod_takes_the_place_of_a_broker_that_is_dead_for_good() {
     fs::remove_dir_all(&shop.kafka[1].log_dir).unwrap();
 
     let report = shop.step("--without-broker 1 >", "").unwrap();
-    assert_says(&report, &["passed for all 3 brokers"]);
+    assert_says(&report, &["ketcd-2, for Kafka's broker 2", "The check has passed"]);
     assert_says(&shop.check("").unwrap_err(), &["--without-broker"]);
 
     shop.stop();
@@ -370,6 +370,7 @@ fn prepare_reads_kraft_brokers_and_refuses_pods_that_can_never_be_adopted() {
     for (settings, identity, reason) in [
         ("process.roles=controller", "node.id=5\ncluster.id=one", "only a controller"),
         ("metadata.log.dir=/other/log", "node.id=5\ncluster.id=one", "has its metadata log in /other/log"),
+        ("log.dirs=/volume/log", "node.id=5\ncluster.id=one", "needs the name log"),
         (BROKER, "node.id=5\ncluster.id=other", "different clusters"),
         (BROKER, "node.id=4\ncluster.id=one", "broker 4 is named twice"),
     ] {
