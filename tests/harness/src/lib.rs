@@ -62,7 +62,7 @@ pub use etcd::Etcd;
 pub use java::Java;
 pub use process::{Process, copy_directory};
 pub use support::*;
-pub use weight::Weight;
+pub use weight::{Permit, Weight};
 
 /// The folder in which the scripts of `tests/setup` install clients and servers.
 pub fn peers() -> PathBuf {

@@ -1,10 +1,10 @@
-//! A real ZooKeeper, and brokers of the versions of Apache Kafka that use one.
+//! A real ZooKeeper, and nodes of Apache Kafka whose `server.properties` a test can read and change.
 
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
 use tempfile::TempDir;
-use zookeeper_client::Client;
+use zookeeper_client::{Acls, Client, CreateMode, Error};
 
 use crate::certificates::Authority;
 use crate::{Ports, Process, TIMEOUT, block_on, directory, peers, repository};
@@ -34,11 +34,17 @@ impl ZooKeeper {
         let file = zookeeper.file("zoo.cfg");
         std::fs::write(&file, zookeeper.server_settings()).unwrap();
 
-        let mut process = zookeeper.java("org.apache.zookeeper.server.ZooKeeperServerMain", &file);
+        let server = ["org.apache.zookeeper.server.ZooKeeperServerMain", &file.to_string_lossy()];
+        let mut process = zookeeper.java(version, &server);
         process.spawn();
         process.wait_for_line(0, "Using checkIntervalMs");
         zookeeper.process = Some(process);
         zookeeper
+    }
+
+    /// Ends the server for good. Its files stay.
+    pub fn kill(&mut self) {
+        self.process = None;
     }
 
     /// One of `jaas.conf`, `ca.pem` and `identity.pem`.
@@ -74,7 +80,8 @@ impl ZooKeeper {
         format!("{}:{}", self.host, self.ports.first())
     }
 
-    fn client_settings(&self) -> String {
+    /// The lines with which a node of Kafka finds this ZooKeeper.
+    pub fn client_settings(&self) -> String {
         if !self.has_tls() {
             return format!("zookeeper.connect={}/kafka", self.address());
         }
@@ -90,17 +97,10 @@ impl ZooKeeper {
         )
     }
 
-    fn java(&self, class: &str, file: &Path) -> Process {
-        let arguments = [
-            format!("@{}", repository("tests/setup/java.options").display()),
-            format!("--class-path={}/kafka-{}/lib/*", peers().display(), self.version),
-            format!("-Djava.security.auth.login.config={}", self.file("jaas.conf").display()),
-            "-Dlog4j2.level=INFO".to_owned(),
-            "-Dzookeeper.jmx.log4j.disable=true".to_owned(),
-            class.to_owned(),
-            file.display().to_string(),
-        ];
-        Process::new(class, "java", &arguments)
+    /// A class of this version of Kafka with its arguments, which can log in here. It is not started yet.
+    pub fn java(&self, version: &str, words: &[&str]) -> Process {
+        let login = format!("-Djava.security.auth.login.config={}", self.file("jaas.conf").display());
+        java(&format!("kafka-{version}"), &[&login], words)
     }
 
     /// A broker with one listener of this protocol, and with more `settings`. It is not started yet.
@@ -119,7 +119,7 @@ impl ZooKeeper {
         );
         std::fs::write(&properties, text).unwrap();
         KafkaBroker {
-            process: self.java("kafka.Kafka", &properties),
+            process: self.java(self.version, &["kafka.Kafka", &properties.to_string_lossy()]),
             address,
             properties,
             log_dir: log_dir.to_owned(),
@@ -130,9 +130,7 @@ impl ZooKeeper {
     /// The versions and times of all znodes.
     pub fn state(&self) -> BTreeMap<String, String> {
         block_on(async {
-            let client =
-                Client::connector().with_session_timeout(TIMEOUT).connect(&self.address()).await.unwrap();
-            client.auth("digest", b"super:secret").await.unwrap();
+            let client = self.superuser().await;
             let mut state = BTreeMap::new();
             let mut paths = vec!["/kafka".to_owned()];
             while let Some(path) = paths.pop() {
@@ -143,6 +141,47 @@ impl ZooKeeper {
             state
         })
     }
+
+    /// The data of the znode at `path` below the chroot, if it exists.
+    pub fn get(&self, path: &str) -> Option<Vec<u8>> {
+        block_on(async {
+            match self.superuser().await.get_data(&format!("/kafka{path}")).await {
+                Err(Error::NoNode) => None,
+                found => Some(found.unwrap().0),
+            }
+        })
+    }
+
+    /// Creates or changes the znode at `path` below the chroot. `None` deletes it.
+    pub fn set(&self, path: &str, data: Option<&[u8]>) {
+        let path = format!("/kafka{path}");
+        block_on(async {
+            let client = self.superuser().await;
+            let Some(data) = data else { return client.delete(&path, None).await.unwrap() };
+
+            if client.check_stat(&path).await.unwrap().is_some() {
+                client.set_data(&path, data, None).await.unwrap();
+            } else {
+                let options = CreateMode::Persistent.with_acls(Acls::anyone_all());
+                client.create(&path, data, &options).await.unwrap();
+            }
+        });
+    }
+
+    async fn superuser(&self) -> Client {
+        let client =
+            Client::connector().with_session_timeout(TIMEOUT).connect(&self.address()).await.unwrap();
+        client.auth("digest", b"super:secret").await.unwrap();
+        client
+    }
+}
+
+/// A JVM with the jars of the folder `peer` and with more `options`. `words` are a class and its arguments.
+fn java(peer: &str, options: &[&str], words: &[&str]) -> Process {
+    let quick_start = format!("@{}", repository("tests/setup/java.options").display());
+    let class_path = format!("--class-path={}/{peer}/lib/*", peers().display());
+    let common = [&quick_start, &class_path, "-Dlog4j2.level=INFO", "-Dzookeeper.jmx.log4j.disable=true"];
+    Process::new(words[0], "java", &[&common, options, words].concat())
 }
 
 pub struct KafkaBroker {
@@ -150,15 +189,50 @@ pub struct KafkaBroker {
     pub address: String,
     /// Its `server.properties`.
     pub properties: PathBuf,
+    /// The value of its `log.dirs`, which may name several directories with commas.
     pub log_dir: PathBuf,
     _ports: Ports,
 }
 
 impl KafkaBroker {
+    /// A broker of the newest Kafka, with more `settings` that must give it its roles and its quorum. It has
+    /// a listener `CONTROLLER` if `controller` has an address. It is formatted, and not started yet.
+    pub fn of_kraft(id: i32, controller: Option<&str>, log_dir: &Path, file: &Path, settings: &str) -> Self {
+        let ports = Ports::reserve();
+        let address = ports.address();
+        let controller = controller.map(|address| format!(",CONTROLLER://{address}")).unwrap_or_default();
+        let text = format!(
+            "node.id={id}\nlisteners=PLAINTEXT://{address}{controller}\nlog.dirs={}\n\
+             log.cleaner.dedupe.buffer.size=4194304\noffsets.topic.num.partitions=3\n\
+             group.initial.rebalance.delay.ms=0\n{settings}\n",
+            log_dir.display(),
+        );
+        std::fs::write(file, text).unwrap();
+
+        let path = file.to_string_lossy();
+        let format = ["kafka.tools.StorageTool", "format", "-t", "5L6g3nShT-eMCtK--X86sw", "-c", &path];
+        run_to_success(java("kafka", &[], &format));
+        Self {
+            process: java("kafka", &[], &["kafka.Kafka", &path]),
+            address,
+            properties: file.to_owned(),
+            log_dir: log_dir.to_owned(),
+            _ports: ports,
+        }
+    }
+
     /// Starts it, and waits until it serves.
     pub fn start(&mut self) {
+        // With KRaft, parts of the broker print "] started" before it serves.
+        let has_roles = std::fs::read_to_string(&self.properties).unwrap().contains("process.roles");
         let from = self.process.line_count();
         self.process.spawn();
-        self.process.wait_for_line(from, "] started");
+        self.process.wait_for_line(from, if has_roles { "Kafka Server started" } else { "] started" });
     }
+}
+
+/// Runs one of Kafka's tools, which must succeed.
+pub fn run_to_success(mut tool: Process) {
+    tool.spawn();
+    assert!(tool.wait().success(), "{}", tool.output());
 }

@@ -1,7 +1,15 @@
 //! `ketcd adopt` takes over the directories of real brokers of Apache Kafka.
 
+mod dead_broker;
+mod fixture;
 mod kraft;
+mod leftovers;
 mod old_formats;
+mod once_on_zookeeper;
+mod passing_check;
+mod refusals;
+mod run_time_settings;
+mod several_disks;
 mod zookeeper;
 
 use harness::program::ketcd;
