@@ -29,8 +29,8 @@ impl Doubt {
     pub const fn repair(self) -> &'static str {
         match self {
             Self::ZooKeeperIsOutdated => {
-                "leave out --zookeeper, and give --kafka-config the file with process.roles that Kafka has last \
-                 run with"
+                "leave out --zookeeper, and give --kafka-config the file with process.roles that Kafka \
+                 has last run with"
             }
             Self::NeverRanWithKraft | Self::MayBeReverted => {
                 "give --kafka-config the file that Kafka has last run with"

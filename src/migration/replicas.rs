@@ -78,8 +78,8 @@ pub fn adopt(
     adopt_without(backup, logs, incarnations, &BTreeSet::new())
 }
 
-/// Like [`adopt`], for a cluster whose `dead` brokers will never return. A partition that only they had begins
-/// empty on other brokers, so the other partitions of its topic come over. [`losses`] describes that.
+/// Like [`adopt`], for a cluster whose `dead` brokers will never return. A partition that only they had
+/// begins empty on other brokers, so the other partitions of its topic come over. [`losses`] describes that.
 pub fn adopt_without(
     backup: &mut Backup,
     logs: &ReplicaLogs,

@@ -1,7 +1,7 @@
 //! The dynamic broker settings that come over from Kafka.
 //!
-//! They override ketcd's files, as they did Kafka's. An operator may not know of them: Strimzi applies a change
-//! of its resource as a dynamic setting, and Kafka 4.1 sets `min.insync.replicas` by itself.
+//! They override ketcd's files, as they did Kafka's. An operator may not know of them: Strimzi applies a
+//! change of its resource as a dynamic setting, and Kafka 4.1 sets `min.insync.replicas` by itself.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -54,8 +54,8 @@ fn describe(name: &str, value: &str, brokers: &BTreeSet<BrokerId>, settings: &Se
     Difference {
         what: format!("setting {name}"),
         why: format!(
-            "{value:?} will be in effect {place}, because a dynamic setting comes over and overrides {hidden} in \
-             ketcd's settings. To remove it after the start: ketcd config unset {option}{name}"
+            "{value:?} will be in effect {place}, because a dynamic setting comes over and overrides \
+             {hidden} in ketcd's settings. To remove it after the start: ketcd config unset {option}{name}"
         ),
     }
 }

@@ -113,9 +113,7 @@ impl Etcd {
             "etcd has the cluster {cluster_id}, which was not made from these directories as they are now"
         ))
         .at(&self.config.broker().etcd.prefix)
-        .help(
-            "if it is left from an earlier attempt, begin with an empty etcd, or with another cluster.name",
-        ))
+        .help(start::AFTER_EARLIER_ATTEMPT))
     }
 }
 

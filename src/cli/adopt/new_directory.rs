@@ -29,8 +29,8 @@ const LOCK: &str = ".lock";
 /// The entries that an unused directory may contain.
 const UNUSED: [&str; 3] = ["lost+found", LOCK, "meta.properties.tmp"];
 
-/// The directories of `--data`, locked. If this is dropped before [`NewDirectories::finish`], they are emptied
-/// again.
+/// The directories of `--data`, locked. If this is dropped before [`NewDirectories::finish`], they are
+/// emptied again.
 pub struct NewDirectories {
     /// The first directory gets the metadata. Each has the path that the user has named.
     roots: Vec<(PathBuf, Arc<Volume>)>,
@@ -41,8 +41,8 @@ pub struct NewDirectories {
 }
 
 impl NewDirectories {
-    /// Creates the `new` directories and locks them. Another adoption may have written them since the plan was
-    /// made.
+    /// Creates the `new` directories and locks them. Another adoption may have written them since the plan
+    /// was made.
     pub fn take(old: &[PathBuf], new: &[PathBuf]) -> Outcome<Self> {
         // ORDER: with the first lock, root continues as a user who may be unable to create the others.
         for data in new {

@@ -6,14 +6,14 @@ use std::path::{Path, PathBuf};
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_base::types::BrokerId;
-use ketcd_log::adopt::{OldDirectory, directory_id, directory_ids_of_broker};
+use ketcd_log::adopt::{OldDirectory, directory_id, directory_ids_of_broker, only_used_by_kafka};
 use ketcd_metadata::backup;
 
 use super::plan::Plan;
 use crate::prelude::*;
 
-/// Describes in the new log directory `new` the old directories whose logs it has got. The first log directory
-/// of a broker also describes the old directories without logs.
+/// Describes in the new log directory `new` the old directories whose logs it has got. The first log
+/// directory of a broker also describes the old directories without logs.
 pub fn record(plan: &Plan, broker: BrokerId, new: &Path) -> io::Result<()> {
     let first = plan.disks.log_dirs(broker).into_iter().next();
     let mut directories = Vec::new();
@@ -48,6 +48,13 @@ fn check_unchanged(old: &OldDirectory, data: &Path) -> Outcome {
 
 /// Fails unless `data` has what the `present` directories have.
 pub fn check_adopted(data: &Path, present: &[PathBuf]) -> Outcome {
+    // The advice below would delete Kafka's records.
+    if only_used_by_kafka(data).is_some() {
+        return Err(Error::failure("the new directory is a log directory of Kafka")
+            .at(data.display())
+            .help("name a directory beside it, on the same mount: --data NEW"));
+    }
+
     match (recorded(data)?, present.first()) {
         (Some(directories), _) => directories.iter().try_for_each(|old| check_unchanged(old, data)),
         (None, None) => Ok(()),

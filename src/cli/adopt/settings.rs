@@ -139,8 +139,8 @@ impl KafkaSettings {
             changes.push((FUTURE_TIMESTAMPS, why.to_owned()));
         }
         if self.has_rack && new.text(RACK).is_none() {
-            let why = "left out: new and moved replicas are not spread over racks, and consumers do not read from \
-                       a replica in their rack";
+            let why = "left out: new and moved replicas are not spread over racks, and consumers do not \
+                       read from a replica in their rack";
             changes.push((RACK, why.to_owned()));
         }
 
@@ -193,7 +193,9 @@ fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
     let (settings, problems) = config::inspect(&options);
 
     let is_left_out = |name: &str| {
-        name.ends_with(".class") || name.contains("policy.class") || OLD_ADDRESS_KEYS.contains(&name)
+        // Only Kafka's own file uses its config providers.
+        let is_class = name.ends_with(".class") && !name.starts_with("config.providers.");
+        is_class || name.contains("policy.class") || OLD_ADDRESS_KEYS.contains(&name)
     };
     let plug_ins = PlugIn::all_in(&settings);
     let left_out = read_properties(path, is_left_out)?.into_keys().filter(|name| {

@@ -28,6 +28,10 @@ const ENDPOINTS: &str = "etcd.endpoints";
 const UNKNOWN_ETCD: &str = "https://etcd.invalid:2379";
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 
+/// What to do if etcd has a cluster already.
+pub const AFTER_EARLIER_ATTEMPT: &str =
+    "if it is left from an earlier attempt, begin with an empty etcd, or with another cluster.name";
+
 /// Settings with which a broker starts.
 pub struct Start {
     pub config: Arc<Config>,
@@ -76,11 +80,14 @@ impl Start {
 
         match self.ask_etcd(endpoints, cluster_id).await {
             Ok(()) => Ok(None),
-            // The operator may start etcd later. But an etcd that runs and cannot be used, for example because it
-            // has no TLS, would also stop the broker.
-            Err(MetadataError::Unreachable { why, .. }) if !is_any_open(endpoints).await => Ok(Some(format!("it cannot be reached: {why}"))),
-            Err(error @ MetadataError::AlreadyExists { .. }) => Err(Error::failure(error.to_string())
-                .help("if it is left from an earlier attempt, begin with an empty etcd, or with another cluster.name")),
+            // The operator may start etcd later. But an etcd that runs and cannot be used, for example
+            // because it has no TLS, would also stop the broker.
+            Err(MetadataError::Unreachable { why, .. }) if !is_any_open(endpoints).await => {
+                Ok(Some(format!("it cannot be reached: {why}")))
+            }
+            Err(error @ MetadataError::AlreadyExists { .. }) => {
+                Err(Error::failure(error.to_string()).help(AFTER_EARLIER_ATTEMPT))
+            }
             Err(error) => Err(start_error(&error.into())),
         }
     }

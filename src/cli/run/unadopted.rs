@@ -43,8 +43,8 @@ fn check_complete(paths: &[&Path]) -> Outcome {
         let all = directory_ids_of_broker(path);
         if let Some(missing) = all.iter().find(|id| !named.contains(id)) {
             let why = format!(
-                "the adoption has written {} log directories for this broker, and log.dirs lacks the one with \
-                 directory.id={}",
+                "the adoption has written {} log directories for this broker, and log.dirs lacks the one \
+                 with directory.id={}",
                 all.len(),
                 ids::encode_uuid(*missing)
             );
@@ -92,8 +92,8 @@ fn check_old_unused(directory: &Path, is_first_start: bool) -> Outcome {
     Ok(())
 }
 
-/// Refuses Kafka's directories and unfinished ones. `zookeeper` and `has_kraft` are what the settings say about
-/// Kafka's metadata.
+/// Refuses Kafka's directories and unfinished ones. `zookeeper` and `has_kraft` are what the settings say
+/// about Kafka's metadata.
 pub fn check(directories: &[impl AsRef<Path>], zookeeper: Option<&str>, has_kraft: bool) -> Outcome {
     let paths = || directories.iter().map(AsRef::as_ref);
     let refused = |why| Error::new(ErrorKind::InvalidConfig, why);

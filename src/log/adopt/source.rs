@@ -77,7 +77,8 @@ pub enum Depth {
 pub struct SourceDirectory {
     /// Its identity.
     pub meta: MetaProperties,
-    /// Whether a broker with ZooKeeper created the directory. Kafka's migration to KRaft does not change that.
+    /// Whether a broker with ZooKeeper created the directory. Kafka's migration to KRaft does not change
+    /// that.
     pub uses_zookeeper: bool,
     /// Whether the broker was stopped cleanly.
     pub was_clean: bool,

@@ -89,8 +89,8 @@ impl Refusal {
                 "stop all brokers; one that was killed stays until zookeeper.session.timeout.ms has passed"
             }
             Self::Reassigning(_) => {
-                "let Kafka finish it, or cancel it: kafka-reassign-partitions --cancel; if it waits for a broker \
-                 that is dead for good, add --without-broker ID"
+                "let Kafka finish it, or cancel it: kafka-reassign-partitions --cancel; if it waits for a \
+                 broker that is dead for good, add --without-broker ID"
             }
             Self::Deleting(_) => "start all brokers of Kafka, and stop them when the topics are gone",
             Self::Migrating => {

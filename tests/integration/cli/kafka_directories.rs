@@ -42,6 +42,17 @@ fn directory_of_kafka_is_refused_before_any_write() {
 }
 
 #[test]
+fn directory_of_kafka_is_refused_as_the_new_directory_without_advice_to_remove_it() {
+    let data = directory();
+    fs::write(data.path().join("meta.properties"), KRAFT).unwrap();
+    add_log(data.path(), "t-0");
+
+    let path = data.path().to_str().unwrap();
+    let (code, text) = ketcd(&["adopt", path, "--data", path, "--wait", "--kafka-config", "unread"]);
+    assert!(code == 1 && text.contains("is a log directory of Kafka") && !text.contains("remove"), "{text}");
+}
+
+#[test]
 fn metadata_of_kafka_is_no_stray_in_a_directory_that_ketcd_has_used() {
     let data = directory();
     let mut broker = Broker::dev(data.path(), &[]).started();

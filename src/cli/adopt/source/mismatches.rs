@@ -1,7 +1,7 @@
 //! Finds the places where the logs of a cluster contradict its metadata.
 //!
-//! Each function returns all of its findings. A running Kafka has some of them for a moment, and `--check` must
-//! tell those from the ones that last.
+//! Each function returns all of its findings. A running Kafka has some of them for a moment, and `--check`
+//! must tell those from the ones that last.
 
 use std::collections::BTreeSet;
 
