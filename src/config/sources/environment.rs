@@ -20,6 +20,7 @@ const NOT_KEYS: &[&str] = &[
     "KAFKA_HOME",
     "KAFKA_DEBUG",
     "KAFKA_VERSION",
+    "KETCD_ADOPT",
     "KETCD_BROKERS",
     "KETCD_PORT",
     "KETCD_DATA",

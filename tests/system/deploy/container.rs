@@ -9,7 +9,8 @@ use harness::{namespaces, process, program, skip};
 use tempfile::TempDir;
 
 /// Enters the root folder `$1`, with the program `$2`. The shell is process 1, runs the start script, and
-/// takes commands like `docker exec`.
+/// takes commands like `docker exec`. The container also sees the folders of this machine that the variable
+/// `MOUNTS` names, separated by colons.
 const ENTER: &str = r#"
 set -e
 cd "$1"
@@ -20,6 +21,9 @@ echo "127.0.0.1 localhost container" >etc/hosts
 mv usr/local/bin .bin
 touch .bin/ketcd
 for folder in usr dev proc; do mount --rbind "/$folder" "$folder"; done
+echo "$MOUNTS" | tr : '\n' | while read -r folder; do
+    [ -z "$folder" ] || { mkdir -p ".$folder" && mount --rbind "$folder" ".$folder"; }
+done
 mount --bind .bin usr/local/bin
 mount --bind "$2" usr/local/bin/ketcd
 ln -s usr/bin usr/lib usr/lib64 .

@@ -1,6 +1,7 @@
 //! Tests of `deploy/`: every overlay and every example of the chart is rendered with the code of kustomize
 //! and helm, validated like in the API server (`render/main.go`), and read by the broker.
 
+mod adoption;
 mod adoption_check;
 mod brokers;
 mod chart;

@@ -1,8 +1,9 @@
 //! The main process of the image `kafka`. Where Kafka's settings name KRaft controllers, it runs members of
 //! etcd in their place.
 //!
-//! [`plan`] decides what a container runs.
+//! [`plan`] decides what a container runs, and [`adoption`] takes over a volume of Apache Kafka.
 
+mod adoption;
 mod bitnami;
 mod member;
 mod plan;
@@ -21,6 +22,7 @@ use ketcd_config::{self as config, Config, Entry, LoadOptions, Settings};
 use ketcd_embedded_etcd as embedded_etcd;
 use ketcd_node::Node;
 
+use self::adoption::{LogDirectories, Request, State};
 use self::member::Etcd;
 use self::plan::{Container, MemberPlan, Plan};
 use self::quorum::{Quorum, RETRY_PAUSE, lacks_quorum};
@@ -41,8 +43,19 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     let mut signals = StopSignals::new()?;
     options.env.retain(|name, value| name != ENDPOINTS_VARIABLE || !value.is_empty());
     bitnami::add_defaults(&mut options, &exists)?;
-    unadopted::check_log_dirs(&options)?;
-    let container = inspect(&options)?;
+
+    let request = Request::of(&options.env)?;
+    let directories = LogDirectories::of(&config::inspect(&options).0);
+    if request == Request::Undo {
+        return adoption::undo::run(&directories);
+    }
+    let state = directories.state()?;
+    request.check(&directories, state)?;
+    if state.uses_folders() {
+        use_folders(&mut options, &directories);
+    }
+
+    let container = inspect(&options, state)?;
     let plan = container.plan()?;
     if container.takes_admin_port() {
         options.flags.push(Entry::of_flag(FLAG, "admin.listen", "127.0.0.1:0".to_owned()));
@@ -51,6 +64,13 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     let config = if plan.has_broker() {
         let options = with_endpoints(options, plan.endpoints());
         bitnami::check_passwords(&options)?;
+        if state.needs_adoption() {
+            tokio::select! {
+                adopted = Box::pin(adoption::adopt(&options, &directories)) => adopted?,
+                _ = signals.recv() => return Ok(()),
+            }
+        }
+        unadopted::check_log_dirs(&options)?;
         Some(load(&options, args.log_level.clone())?.0)
     } else {
         None
@@ -79,12 +99,19 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     }
 }
 
-fn inspect(options: &LoadOptions) -> Outcome<Container> {
+/// Changes the settings so that the broker serves ketcd's folders in Kafka's log directories.
+fn use_folders(options: &mut LoadOptions, directories: &LogDirectories) {
+    options.flags.push(Entry::of_flag(FLAG, "log.dirs", directories.for_broker()));
+    options.flags.extend(directories.cluster_id().map(|id| Entry::of_flag(FLAG, "cluster.id", id)));
+}
+
+fn inspect(options: &LoadOptions, volume: State) -> Outcome<Container> {
     let settings = checked_settings(options)?;
     let data = data_directory(&settings);
     let as_single = config::load(&with_endpoints(options.clone(), Some("embedded".to_owned())));
     Ok(Container {
         settings,
+        volume,
         host_name: config::sources::machine::host_name(&options.env, &options.read),
         initial_controllers: options.env.get("KAFKA_INITIAL_CONTROLLERS").cloned().unwrap_or_default(),
         has_endpoints_variable: options.env.contains_key(ENDPOINTS_VARIABLE),

@@ -4,6 +4,7 @@ use ketcd_admin::{Error, ErrorKind, Outcome};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_config::{Settings, protocol_of_listener};
 
+use super::adoption::State;
 use super::quorum::{Address, Quorum, Voter};
 
 const OWN_ETCD: &str = "give the brokers an etcd in KETCD_ETCD_ENDPOINTS, as deploy/compose.yaml does";
@@ -54,6 +55,7 @@ impl Plan {
 #[allow(clippy::struct_excessive_bools, reason = "they are independent facts")]
 pub struct Container {
     pub settings: Settings,
+    pub volume: State,
     pub host_name: String,
     /// Bitnami's list of `ID@HOST:PORT:DIRECTORY`.
     pub initial_controllers: String,
@@ -66,6 +68,9 @@ pub struct Container {
 
 impl Container {
     pub fn plan(&self) -> Outcome<Plan> {
+        if self.volume.needs_adoption() {
+            self.check_adoption()?;
+        }
         if self.has_endpoints_variable
             || (self.settings.is_set_by_user("etcd.endpoints") && !self.has_embedded_store)
         {
@@ -104,12 +109,32 @@ impl Container {
             && admin.is_some_and(|admin| self.addresses().any(|own| own.port == admin.port))
     }
 
-    /// The settings for ZooKeeper do not list the other brokers, so there are only signs of them.
+    /// The image adopts only a broker that is a whole cluster, into its embedded etcd.
+    fn check_adoption(&self) -> Outcome {
+        if self.settings.list("etcd.endpoints").iter().any(|endpoint| endpoint != "embedded") {
+            return Err(refusal(
+                "KETCD_ADOPT writes to the embedded etcd, but etcd.endpoints names another one",
+            )
+            .help("start without etcd.endpoints; `ketcd meta copy` can move the metadata afterwards"));
+        }
+
+        let voters = self.voters().len();
+        if voters > 1 || !self.is_broker() || (voters == 1 && !self.is_controller()) {
+            return Err(refusal(
+                "KETCD_ADOPT adopts a single broker, but these settings describe several nodes",
+            )
+            .help("adopt all brokers together, as docs/migration.md says"));
+        }
+        Ok(())
+    }
+
+    /// The settings for ZooKeeper do not list the other brokers, so there are only signs of them. An adoption
+    /// reads ZooKeeper, and refuses if other brokers have replicas.
     fn without_voters(&self) -> Plan {
         let factors = ["default.replication.factor", "offsets.topic.replication.factor"];
         let wants_replicas =
             factors.iter().any(|key| self.settings.is_set_by_user(key) && self.settings.integer(key) > 1);
-        if self.uses_zookeeper && (self.id() > Some(1) || wants_replicas) {
+        if self.uses_zookeeper && !self.volume.uses_folders() && (self.id() > Some(1) || wants_replicas) {
             return Plan::separate(
                 "ZooKeeper is not used",
                 &format!("for several brokers, name them in {VOTERS}, or {OWN_ETCD}"),

@@ -3,6 +3,7 @@ use std::sync::Arc;
 
 use ketcd_config::{LoadOptions, Mode};
 
+use super::adoption::State;
 use super::plan::{Container, Plan};
 
 const VOTER: &str = "NODE_ID=2 PROCESS_ROLES=broker,controller CONTROLLER_LISTENER_NAMES=CONTROLLER \
@@ -21,7 +22,7 @@ fn container(changes: &str) -> Container {
 
     let process =
         LoadOptions::from_process(Mode::Broker, Arc::new(|_| Err(std::io::ErrorKind::NotFound.into())));
-    super::inspect(&LoadOptions { env, ..process }).unwrap()
+    super::inspect(&LoadOptions { env, ..process }, State::Empty).unwrap()
 }
 
 fn runs(container: &Container) -> String {
@@ -89,4 +90,21 @@ fn cluster_that_cannot_be_mapped_is_refused_or_warned_of() {
 fn volume_with_other_metadata_gets_no_etcd() {
     assert!(runs(&Container { has_embedded_store: true, ..container(SASL) }).starts_with("warning"));
     assert!(runs(&Container { has_data_of_kafka: true, ..container("") }).starts_with("refused"));
+}
+
+#[test]
+fn only_a_broker_that_is_a_whole_cluster_is_adopted() {
+    let one_voter = "CONTROLLER_QUORUM_VOTERS=2@b:9093";
+    for (changes, expected) in [
+        (one_voter, "single"),
+        ("CONTROLLER_QUORUM_VOTERS= PROCESS_ROLES= ZOOKEEPER_CONNECT=z:2181", "single"),
+        (&format!("{one_voter} ETCD_ENDPOINTS=embedded"), "as configured"),
+        (&format!("{one_voter} ETCD_ENDPOINTS=http://etcd:2379"), "names another one"),
+        (&format!("{one_voter} PROCESS_ROLES=broker"), "several nodes"),
+        (&format!("{one_voter} PROCESS_ROLES=controller"), "several nodes"),
+        ("", "several nodes"),
+    ] {
+        let runs = runs(&Container { volume: State::OfKafka, ..container(changes) });
+        assert!(runs.ends_with(expected), "{changes}: {runs}");
+    }
 }
