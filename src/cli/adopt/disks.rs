@@ -29,6 +29,8 @@ pub struct Disks {
 struct Transfer {
     broker: BrokerId,
     old: PathBuf,
+    /// The user that owns the old logs. In Bitnami's image, the directory above them belongs to root.
+    owner: Option<u32>,
     /// One of [`Disks::new`].
     new: PathBuf,
     size_bytes: u64,
@@ -49,6 +51,10 @@ impl Disks {
             transfers.push(Transfer {
                 broker: BrokerId(old.meta.node_id),
                 old: old.path().to_owned(),
+                owner: old
+                    .logs
+                    .first()
+                    .and_then(|log| owner_of(&old.path().join(log.partition.to_string())).ok()),
                 new: target.clone(),
                 size_bytes: logs().map(SourceLog::size_bytes).sum(),
                 unshared_bytes: logs().map(SourceLog::unshared_bytes).sum(),
@@ -143,7 +149,7 @@ impl Transfer {
 
     /// The owner of the new files, if that user may not link the old ones.
     fn other_owner(&self) -> Option<u32> {
-        let before = owner_of(&self.old).ok()?;
+        let before = self.owner?;
         owner_of_new_files(&self.new, &self.old).ok().filter(|after| ![before, 0].contains(after))
     }
 
@@ -160,7 +166,7 @@ impl Transfer {
 
     /// What to know about the owner of files that are linked into both an old and a new directory.
     fn owners(&self) -> Option<Difference> {
-        let before = owner_of(&self.old).ok()?;
+        let before = self.owner?;
         Some(match self.other_owner() {
             None => Difference {
                 what: format!("the files keep their owner, user {before}"),

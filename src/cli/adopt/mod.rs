@@ -194,7 +194,11 @@ pub async fn adopt_single_broker(options: &LoadOptions, old: &[PathBuf], new: &[
         settings: BothSettings::same(options),
         zookeeper: ZooKeeperAccess::of_container(options),
     };
-    let plan = adoption.plan(new, false).await?;
+    let mut plan = adoption.plan(new, false).await?;
+    // The new directories lie in the old ones, but are not among Kafka's data that is left out.
+    for name in new.iter().filter_map(|path| path.file_name()) {
+        plan.differences.retain(|difference| difference.what != format!("directory {}", name.display()));
+    }
 
     let others = &brokers_with_replicas(&plan.original.metadata.image()) - &plan.original.brokers;
     if !others.is_empty() {

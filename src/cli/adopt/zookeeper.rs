@@ -10,7 +10,7 @@ use ketcd_base::sys::files::read;
 use ketcd_base::types::{BrokerId, random, task};
 use ketcd_config::sources::environment;
 use ketcd_config::{LoadOptions, Mode, parse_address};
-use ketcd_migration::zookeeper::{self, SUBTREES, Znodes, ZooKeeperCluster};
+use ketcd_migration::zookeeper::{self, Refusal, SUBTREES, Znodes, ZooKeeperCluster};
 use ketcd_security::client::{ClientSecurity, ClientSettings};
 use ketcd_security::sasl::jaas::JaasLocation;
 use ketcd_security::tls::TlsSettings;
@@ -50,6 +50,7 @@ impl ZooKeeperArgs {
             files: files.map(Path::to_owned).collect(),
             of_variables: Properties::new(),
             variables: load_options(Mode::Broker, None, Vec::new()).env,
+            kind_if_registered: ErrorKind::Failed,
         }
     }
 }
@@ -64,6 +65,9 @@ pub struct ZooKeeperAccess {
     of_variables: Properties,
     /// The environment, which may name a JAAS file.
     variables: BTreeMap<String, String>,
+    /// The kind of the error if ZooKeeper still lists a broker. A container tries again, while the command
+    /// fails.
+    kind_if_registered: ErrorKind,
 }
 
 impl ZooKeeperAccess {
@@ -76,6 +80,7 @@ impl ZooKeeperAccess {
             files: options.file.iter().cloned().collect(),
             of_variables: entries.map(|entry| (entry.name, entry.value)).collect(),
             variables: options.env.clone(),
+            kind_if_registered: ErrorKind::Temporary,
         }
     }
 
@@ -102,9 +107,11 @@ impl ZooKeeperAccess {
             Brokers::Stopped => cluster.stopped(),
             Brokers::MayRun => Ok(cluster),
         });
-        cluster
-            .map(Some)
-            .map_err(|refusal| Error::failure(refusal.to_string()).at(address).help(refusal.repair()))
+        cluster.map(Some).map_err(|refusal| {
+            let is_registered = matches!(refusal, Refusal::Registered(_));
+            let kind = if is_registered { self.kind_if_registered } else { ErrorKind::Failed };
+            Error::new(kind, refusal.to_string()).at(address).help(refusal.repair())
+        })
     }
 }
 
