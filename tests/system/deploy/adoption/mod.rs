@@ -108,6 +108,7 @@ fn killed_kafka_of_sentry_is_adopted_given_back_and_adopted_afresh() {
 
     container.ok("kafka-storage format -t $CLUSTER_ID -c /etc/kafka/kafka.properties");
     container.ok("start_image KETCD_ADOPT=true && has_state kafka && cat /tmp/ketcd.log");
+    container.ok("! grep 'directory ketcd' /tmp/ketcd.log");
     container.ok("grep 'is adopted' /tmp/ketcd.log && ! grep KETCD_ADOPT /tmp/ketcd.log | grep -v undo");
     container.ok("KETCD_ADOPT=true kafka-topics --bootstrap-server kafka:9092 --list | grep -x orders");
     container.ok("echo only-in-ketcd | ketcd topic produce orders -p 0 && remember ketcd 301");
@@ -122,7 +123,7 @@ fn killed_kafka_of_sentry_is_adopted_given_back_and_adopted_afresh() {
     for _ in 0..2 {
         container.fails(UNDO, 0, "Kafka will NOT have the records that ketcd has accepted");
     }
-    container.ok(&format!("{is_unchanged} && start_kafka && has_state kafka"));
+    container.ok(&format!("{is_unchanged} && restart_kafka && has_state kafka"));
     container.fails(UNDO, 1, "a broker uses this directory");
     container.ok("echo later | ketcd topic produce orders -p 0 && remember later 301 && stop_broker");
     container.ok(&format!("ketcd log dump {DATA}/*-future/attempt-1/orders-0 --committed >/tmp/dump"));
@@ -159,7 +160,7 @@ fn adoption_of_several_volumes_and_the_return_are_repeated_after_a_kill() {
     container.ok("kill_image_at /^rename 2 KETCD_ADOPT=undo");
     container.fails("image KETCD_ADOPT=true", 78, "if the return to Kafka was interrupted, repeat it");
     container.ok(&format!("{UNDO} && files /a /b /metadata | diff /tmp/files -"));
-    container.ok("start_kafka && has_state kafka && stop_broker");
+    container.ok("restart_kafka && has_state kafka && stop_broker");
 
     container.ok("start_image KETCD_ADOPT=true && ketcd adopt --remove-old --data /a/ketcd,/b/ketcd --yes");
     container.ok("stop_broker && start_image KAFKA_LOG_DIRS=/a,/b,/added && has_state kafka");
@@ -175,7 +176,7 @@ fn kafka_that_is_started_on_an_adopted_volume_fails_and_harms_nothing() {
 
     container.ok("! start_kafka >/dev/null && grep -q 'not in the form of topic-partition' /tmp/kafka.log");
     container.ok("start_image && has_state ketcd && stop_broker");
-    container.ok(&format!("{UNDO} && start_kafka && has_state kafka"));
+    container.ok(&format!("{UNDO} && restart_kafka && has_state kafka"));
 }
 
 #[test]
@@ -196,7 +197,7 @@ fn volume_of_bitnami_is_adopted_by_its_user_and_never_left_out() {
     container.ok("grep ' 0 B to copy' /tmp/ketcd.log");
     container.fails(&format!("({as_default}; image)"), 78, "/bitnami/kafka/data/ketcd");
 
-    container.ok(&format!("{UNDO} && start_kafka && has_state kafka"));
+    container.ok(&format!("{UNDO} && restart_kafka && has_state kafka"));
 }
 
 /// Kafka has a generated broker id, and is killed together with its ZooKeeper.
@@ -219,7 +220,7 @@ fn adopt_with_zookeeper(kafka: &str) {
     container.ok("echo new | ketcd topic produce orders && stop_broker");
 
     container.ok(&format!("{UNDO} && files {DATA} | diff /tmp/files -"));
-    container.ok("start_zookeeper && start_kafka && has_state kafka && stop_broker");
+    container.ok("start_zookeeper && restart_kafka && has_state kafka && stop_broker");
 
     container.ok("start_image KETCD_ADOPT=true && stop_zookeeper");
     container.ok(&format!("ketcd adopt --remove-old --data {DATA}/ketcd --yes && stop_broker"));

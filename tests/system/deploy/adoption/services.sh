@@ -54,6 +54,12 @@ start_kafka() {
     until_printed /tmp/kafka.log 'Kafka Server started\|KafkaServer id=[0-9]*] started' $broker
 }
 
+# A Kafka with ZooKeeper says that it has started before it knows its topics.
+restart_kafka() {
+    start_kafka || return
+    until ketcd topic list | grep -q orders; do sleep 0.1; done
+}
+
 # Runs the image until it ends. The arguments are more variables, and then perhaps a program that runs the image.
 image() {
     $AS_USER env "$@" /etc/confluent/docker/run
