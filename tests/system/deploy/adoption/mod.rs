@@ -84,6 +84,12 @@ fn fill_kraft(container: &mut Container, defaults: &str, cluster_id: &str) {
     container.ok("start_kafka && fill && remember kafka 300");
 }
 
+/// Asserts that the record `only-in-ketcd` can be read after Kafka has got its log `directory` back.
+fn assert_set_aside(container: &mut Container, directory: &str) {
+    container.ok(&format!("ketcd log dump {directory}/*-future/attempt-1/orders-0 --records >/tmp/dump"));
+    container.ok("grep only-in-ketcd /tmp/dump");
+}
+
 #[test]
 fn killed_kafka_of_sentry_is_adopted_given_back_and_adopted_afresh() {
     // Like Sentry's Kafka 3.6, this version stores another spelling of Sentry's `CLUSTER_ID`.
@@ -126,8 +132,7 @@ fn killed_kafka_of_sentry_is_adopted_given_back_and_adopted_afresh() {
     container.ok(&format!("{is_unchanged} && restart_kafka && has_state kafka"));
     container.fails(UNDO, 1, "a broker uses this directory");
     container.ok("echo later | ketcd topic produce orders -p 0 && remember later 301 && stop_broker");
-    container.ok(&format!("ketcd log dump {DATA}/*-future/attempt-1/orders-0 --committed >/tmp/dump"));
-    container.ok("grep only-in-ketcd /tmp/dump");
+    assert_set_aside(&mut container, DATA);
 
     container.fails("image", 78, "set KETCD_ADOPT=true");
     container.ok("start_image KETCD_ADOPT=true && has_state later && cat /tmp/ketcd.log");
@@ -193,17 +198,34 @@ fn volume_of_bitnami_is_adopted_by_its_user_and_never_left_out() {
     container.ok("stop_broker");
 
     container.fails(&format!("({as_default}; image KETCD_ADOPT=true)"), 1, r#"add `user: "1001"`"#);
-    container.ok("start_image KETCD_ADOPT=true && has_state kafka && stop_broker && cat /tmp/ketcd.log");
+    container.ok("start_image KETCD_ADOPT=true && has_state kafka && cat /tmp/ketcd.log");
+    container.ok("echo only-in-ketcd | ketcd topic produce orders -p 0 && stop_broker");
     container.ok("grep ' 0 B to copy' /tmp/ketcd.log");
     container.fails(&format!("({as_default}; image)"), 78, "/bitnami/kafka/data/ketcd");
 
     container.ok(&format!("{UNDO} && restart_kafka && has_state kafka"));
+    // After a clean stop, Kafka appends to a segment that it shares with ketcd's folder.
+    container.ok("echo later | ketcd topic produce orders -p 0");
+    assert_set_aside(&mut container, "/bitnami/kafka/data");
+}
+
+#[test]
+fn exported_folder_gives_kafka_the_newer_records_too() {
+    let Some(mut container) = start("kafka-3.9", &single_node("KAFKA_")) else { return };
+    fill_kraft(&mut container, &format!("log.dirs={DATA}"), CLUSTER_ID);
+    container.ok("stop_broker && start_image KETCD_ADOPT=true");
+    container.ok("echo new | ketcd topic produce orders && remember ketcd 301");
+    container.ok(&format!("ketcd adopt --remove-old --data {DATA}/ketcd --yes && stop_broker"));
+
+    container.ok(&format!("ketcd export-kraft {DATA}/ketcd --kafka 3.9"));
+    container.ok(&format!("properties log.dirs={DATA}/ketcd >/tmp/server.properties"));
+    container.ok("restart_kafka && has_state ketcd");
 }
 
 /// Kafka has a generated broker id, and is killed together with its ZooKeeper.
 fn adopt_with_zookeeper(kafka: &str) {
-    let variables = "KAFKA_ZOOKEEPER_CONNECT=localhost:2181 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092 \
-        KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1 KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS=3";
+    let variables = "KAFKA_ZOOKEEPER_CONNECT=localhost:2181 KAFKA_OFFSETS_TOPIC_NUM_PARTITIONS=3 \
+        KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://kafka:9092 KAFKA_OFFSETS_TOPIC_REPLICATION_FACTOR=1";
     let Some(mut container) = start(kafka, variables) else { return };
     container.ok(&format!("properties log.dirs={DATA} >/tmp/server.properties && start_zookeeper"));
     container.ok("start_kafka && fill && remember kafka 300 && stop_broker KILL && stop_zookeeper");
