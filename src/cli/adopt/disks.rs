@@ -51,10 +51,7 @@ impl Disks {
             transfers.push(Transfer {
                 broker: BrokerId(old.meta.node_id),
                 old: old.path().to_owned(),
-                owner: old
-                    .logs
-                    .first()
-                    .and_then(|log| owner_of(&old.path().join(log.partition.to_string())).ok()),
+                owner: owner_of_logs(old),
                 new: target.clone(),
                 size_bytes: logs().map(SourceLog::size_bytes).sum(),
                 unshared_bytes: logs().map(SourceLog::unshared_bytes).sum(),
@@ -196,6 +193,10 @@ fn choose_target<'a>(
         (!is_on_same_mount(old.path(), root), taken.count())
     };
     new.iter().min_by_key(cost).ok_or_else(|| Error::invalid("name a new directory: --data NEW"))
+}
+
+fn owner_of_logs(old: &SourceDirectory) -> Option<u32> {
+    owner_of(&old.path().join(old.logs.first()?.partition.to_string())).ok()
 }
 
 fn no_space(needed_bytes: u64, free_bytes: u64) -> Error {

@@ -24,18 +24,16 @@ fn directory_of_kafka_is_refused_before_any_write() {
         add_log(data.path(), "t-0");
         let path = data.path().display();
 
-        for command in [
-            format!("dev --port 0 --tls --tiered --data {path}"),
-            format!("dev --port 0 --nodes 3 --data {path}"),
-            format!("dev --port 0 --set log.dirs={path}"),
-            format!("broker --set etcd.endpoints=embedded --set log.dirs={path}/new,{path}"),
-            format!("broker --kafka-image --set log.dir={path}"),
+        let adopt = &*format!("ketcd adopt {path} --data NEW{option}");
+        for (command, advice) in [
+            (format!("dev --port 0 --tls --tiered --data {path}"), adopt),
+            (format!("dev --port 0 --nodes 3 --data {path}"), adopt),
+            (format!("dev --port 0 --set log.dirs={path}"), adopt),
+            (format!("broker --set etcd.endpoints=embedded --set log.dirs={path}/new,{path}"), adopt),
+            (format!("broker --kafka-image --set log.dir={path}"), "KETCD_ADOPT=true"),
         ] {
             let (code, text) = ketcd(&command.split(' ').collect::<Vec<_>>());
-            assert!(
-                code == 78 && text.contains(&format!("ketcd adopt {path} --data NEW{option}")),
-                "{command}: {text}"
-            );
+            assert!(code == 78 && text.contains(advice), "{command}: {text}");
             assert_eq!(fs::read_dir(data.path()).unwrap().count(), 2, "{command}");
         }
     }

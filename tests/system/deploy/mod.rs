@@ -2,7 +2,6 @@
 //! and helm, validated like in the API server (`render/main.go`), and read by the broker.
 
 mod adoption;
-mod adoption_check;
 mod brokers;
 mod chart;
 mod compose;

@@ -1,6 +1,8 @@
 //! `KETCD_ADOPT`: the image adopts the volume of a real Apache Kafka, and gives it back. `services.sh` has
 //! the functions that these tests call.
 
+mod check_pod;
+
 use std::path::{Path, PathBuf};
 
 use harness::{peers, repository, skip};
