@@ -36,6 +36,7 @@ use ketcd_migration::replicas::brokers_with_replicas;
 
 use self::adoption::Adoption;
 use self::new_directory::NewDirectories;
+pub(crate) use self::new_directory::remove_if_empty;
 use self::plan::Plan;
 use self::settings::{BothSettings, SettingsArgs};
 use self::start::Start;
@@ -185,7 +186,7 @@ async fn adopt(args: &AdoptArgs) -> Outcome {
 
 /// Adopts a Kafka cluster of one broker from its `old` log directories, for a broker that will start with
 /// `options` and an embedded etcd. `options` count as Kafka's settings too, and their `log.dirs` are `new`.
-pub async fn adopt_single_broker(options: &LoadOptions, old: &[PathBuf], new: &[PathBuf]) -> Outcome {
+pub(crate) async fn adopt_single_broker(options: &LoadOptions, old: &[PathBuf], new: &[PathBuf]) -> Outcome {
     let start = Start::check(options).await?;
     let adoption = Adoption {
         old: old.to_vec(),

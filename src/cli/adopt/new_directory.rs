@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ketcd_base::sys::files::owner::create_for_owner_of;
-use ketcd_base::sys::files::read;
+use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_embedded_etcd::{self as embedded_etcd, EmbeddedEtcd, EmbeddedOptions};
 use ketcd_log::adopt::{Target, directory_id, directory_ids_of_broker, is_unfinished, mark_unfinished};
@@ -190,6 +190,20 @@ fn remove_content(volume: &Volume) -> io::Result<()> {
         }
     }
     Ok(())
+}
+
+/// Removes a new directory if it has nothing but its lock, and no process holds that lock.
+pub fn remove_if_empty(data: &Path) -> io::Result<()> {
+    let Some(_lock) = DirectoryLock::take_to_read(data)? else { return Ok(()) };
+    let entries = small_file::if_present(read::directory(data))?;
+    let is_empty = entries.is_some_and(|entries| entries.iter().all(|(path, _)| path.ends_with(LOCK)));
+
+    match data.parent().zip(data.file_name()) {
+        Some((parent, name)) if is_empty => {
+            Volume::open_existing(parent)?.remove_directory(&name.to_string_lossy())
+        }
+        _ => Ok(()),
+    }
 }
 
 /// Fails unless the `new` directories are empty or absent. Accepts what an interrupted adoption has left,

@@ -21,7 +21,7 @@ use ketcd_node::security::Security;
 
 use crate::config::refuse;
 use crate::prelude::*;
-use crate::run::start_error;
+use crate::start_error::start_error;
 
 const ENDPOINTS: &str = "etcd.endpoints";
 /// Takes the place of [`ENDPOINTS`] in Kafka's own file. Nothing connects to it.

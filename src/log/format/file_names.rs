@@ -55,6 +55,8 @@ pub const DAMAGE_REPORT: &str = "ketcd-damage";
 pub const SCRUB_PROGRESS: &str = "ketcd-scrub";
 /// ketcd only: the time, written once a second to detect a dead disk.
 pub const CANARY: &str = "ketcd-canary";
+/// ketcd only: the folder that `ketcd dev --tiered` uses as its bucket. No partition has this name.
+pub const DEV_BUCKET: &str = "tiered-store";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum SegmentFile {

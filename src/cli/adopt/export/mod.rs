@@ -11,7 +11,7 @@ use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_log::adopt::{Depth, SourceDirectory, only_used_by_kafka};
-use ketcd_log::format::file_names::KRAFT_DIRECTORY;
+use ketcd_log::format::file_names::{DEV_BUCKET, KRAFT_DIRECTORY};
 use ketcd_log::invalidate_segment_lists;
 use ketcd_metadata::backup::Backup;
 use ketcd_migration::kraft::export::{Directories, Release, export};
@@ -21,7 +21,6 @@ use self::shared_files::SharedFiles;
 use super::source::mismatches::logs_without_topic_id;
 use super::source::{Brokers, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
 use crate::prelude::*;
-use crate::run::dev;
 
 /// Options of `ketcd export-kraft`.
 #[derive(Debug, clap::Args)]
@@ -107,7 +106,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
     for one in &snapshot.differences {
         message!("{}: {}", one.what, one.why);
     }
-    let stores = directories.iter().map(|directory| directory.path().join(dev::store::FOLDER));
+    let stores = directories.iter().map(|directory| directory.path().join(DEV_BUCKET));
     for store in stores.filter(|store| read::exists(store)) {
         message!(
             "{}: move this folder away, because Kafka accepts only those of partitions",

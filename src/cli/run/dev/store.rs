@@ -3,13 +3,12 @@
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_config as config;
+pub use ketcd_log::format::file_names::DEV_BUCKET as FOLDER;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::DevArgs;
 use crate::prelude::*;
 
-/// No partition's directory has this name.
-pub const FOLDER: &str = "tiered-store";
 /// What has a meaning in a URL or in the value of a setting.
 const ESCAPED: &AsciiSet = &CONTROLS.add(b'%').add(b'?').add(b'#').add(b'$').add(b'{');
 

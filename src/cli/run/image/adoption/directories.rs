@@ -4,15 +4,16 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::owner::owner_of;
 use ketcd_base::sys::files::{read, small_file};
-use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_config::{self as config, Settings};
 use ketcd_log::adopt::{is_unfinished, only_used_by_kafka};
 use ketcd_log::format::checkpoint::MetaProperties;
 use ketcd_log::format::file_names::{META_PROPERTIES, RUN_MARKER};
 
 use super::{UNDO_COMMAND, refusal};
+use crate::adopt::remove_if_empty;
 use crate::prelude::*;
 
 /// The name of ketcd's log directory inside of Kafka's.
@@ -146,17 +147,6 @@ impl Drop for Folders {
                 message!("Kafka does not start until {} is removed: {error}", folder.display());
             }
         }
-    }
-}
-
-/// Removes one of ketcd's folders if it has nothing but its lock, and no process holds that lock.
-pub fn remove_if_empty(folder: &Path) -> io::Result<()> {
-    let Some(_lock) = DirectoryLock::take_to_read(folder)? else { return Ok(()) };
-    let entries = small_file::if_present(read::directory(folder))?;
-    let is_empty = entries.is_some_and(|entries| entries.iter().all(|(path, _)| path.ends_with(".lock")));
-    match folder.parent() {
-        Some(parent) if is_empty => Volume::open_existing(parent)?.remove_directory(FOLDER),
-        _ => Ok(()),
     }
 }
 

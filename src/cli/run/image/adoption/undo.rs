@@ -10,7 +10,8 @@ use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_log::adopt::OldDirectory;
 
-use super::directories::{FOLDER, LogDirectories, cannot_write, identity, is_of_kafka, remove_if_empty};
+use super::directories::{FOLDER, LogDirectories, cannot_write, identity, is_of_kafka};
+use crate::adopt::remove_if_empty;
 use crate::prelude::*;
 
 /// The folder in Kafka's log directory that keeps ketcd's earlier folders. Kafka refuses a folder whose name
