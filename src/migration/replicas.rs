@@ -13,6 +13,8 @@ use uuid::Uuid;
 
 /// The broker epoch of adopted replicas: older than every registration.
 const EPOCH: BrokerEpoch = BrokerEpoch(1);
+/// [`PartitionImage::why`] of a partition that only dead brokers had.
+const WITHOUT_LOGS: &str = "adopted without its logs";
 
 /// The log of a partition on one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -52,6 +54,24 @@ struct Adopted {
     leader_epoch: i32,
 }
 
+impl Adopted {
+    /// Adds a partition whose logs are lost. It was `before` in Kafka.
+    fn add_empty(&mut self, index: i32, broker: BrokerId, before: &PartitionImage) {
+        // Clients ignore a leader whose epoch is below the one that they know.
+        self.leader_epoch = self.leader_epoch.max(before.leader_epoch.get().saturating_add(1));
+        self.assignment.push(vec![broker]);
+
+        let why = WITHOUT_LOGS.to_owned();
+        self.states.push((index, PartitionImage { why, ..state(&[broker], &[broker], true) }));
+    }
+}
+
+/// Whether an adoption has lost all logs of this partition, and no broker has led it since. Its only replica
+/// must then continue after the offsets that groups have committed, or they would skip its new records.
+pub fn has_lost_its_logs(state: &PartitionImage) -> bool {
+    state.why == WITHOUT_LOGS
+}
+
 /// The brokers of a cluster that is adopted.
 struct Brokers<'a> {
     adopted: Vec<BrokerId>,
@@ -59,9 +79,9 @@ struct Brokers<'a> {
 }
 
 impl Brokers<'_> {
-    /// Chooses `count` replicas for a partition that begins empty. The partitions of a topic take turns.
-    fn for_empty_partition(&self, index: usize, count: usize) -> Vec<BrokerId> {
-        self.adopted.iter().cycle().skip(index).take(count.min(self.adopted.len())).copied().collect()
+    /// Chooses the broker for a partition that begins empty. The partitions of a topic take turns.
+    fn for_empty_partition(&self, index: usize) -> Option<BrokerId> {
+        self.adopted.iter().cycle().nth(index).copied()
     }
 }
 
@@ -79,7 +99,7 @@ pub fn adopt(
 }
 
 /// Like [`adopt`], for a cluster whose `dead` brokers will never return. A partition that only they had
-/// begins empty on other brokers, so the other partitions of its topic come over. [`losses`] describes that.
+/// begins empty on another broker, so the other partitions of its topic come over. [`losses`] describes that.
 pub fn adopt_without(
     backup: &mut Backup,
     logs: &ReplicaLogs,
@@ -149,7 +169,7 @@ fn loss_of(topic: &TopicImage, partition: &PartitionImage, dead: &BTreeSet<Broke
             "__transaction_state" => {
                 "the transactions there are lost, and open ones hang until you abort them"
             }
-            _ => "all records there are lost, and new ones begin at offset 0",
+            _ => "all records there are lost, and new ones follow the largest committed offset",
         };
         return Some(format!("only dead brokers had a replica: {content}"));
     }
@@ -189,13 +209,10 @@ fn adopt_topic(
     let mut adopted = Adopted::default();
     for (partition, index) in topic.partitions.iter().zip(0..) {
         let Some(copies) = logs.get(&(topic.id, index)).filter(|copies| !copies.is_empty()) else {
-            if is_only_on(partition, brokers.dead) && !brokers.adopted.is_empty() {
-                // Clients ignore a leader whose epoch is below the one that they know.
-                adopted.leader_epoch =
-                    adopted.leader_epoch.max(partition.leader_epoch.get().saturating_add(1));
-                let replicas =
-                    brokers.for_empty_partition(adopted.assignment.len(), partition.replicas.len());
-                adopted.assignment.push(replicas);
+            if is_only_on(partition, brokers.dead)
+                && let Some(broker) = brokers.for_empty_partition(adopted.assignment.len())
+            {
+                adopted.add_empty(index, broker, partition);
                 continue;
             }
 
@@ -409,7 +426,8 @@ mod tests {
     #[test]
     fn partition_begins_empty_only_if_its_broker_is_known_to_be_dead() {
         let (image, named) = adopted_without(&[2]);
-        assert_eq!(image.topic("t").unwrap().partition(1).unwrap().replicas, [BrokerId(1)]);
+        let empty = image.topic("t").unwrap().partition(1).unwrap();
+        assert!(empty.replicas == [BrokerId(1)] && has_lost_its_logs(empty), "{empty:?}");
         assert_eq!(named, ["broker 2", "t-1"]);
 
         let (image, named) = adopted_without(&[]);

@@ -18,6 +18,7 @@ use ketcd_coordinator::group::OFFSETS_TOPIC;
 use ketcd_coordinator::group::command::{GroupKind, Name};
 use ketcd_coordinator::runtime::AnyCoordinator as _;
 use ketcd_metadata::image::ClusterImage;
+use ketcd_migration::replicas::has_lost_its_logs;
 use ketcd_replication::{Partition, election};
 
 use super::Replicas;
@@ -64,14 +65,18 @@ impl Replicas {
     /// Marks the logs of which this broker has the only replica as possibly short, if its disks may have lost
     /// data, for example because a volume was restored from a snapshot. If only the process was killed, the
     /// logs are not compared with committed offsets: a kill loses no data, and clients may commit any offset.
+    ///
+    /// Also marks the partitions that `ketcd adopt --without-broker` has given to this broker without a log.
     pub(super) fn note_logs_that_may_be_short(&self, image: &ClusterImage) {
         let me = self.cx.replica_entry();
         let has_reported_loss = image.intact.get(&me.id).is_some_and(|since| *since >= me.epoch);
-        if !has_reported_loss && !self.cx.log_dirs.data_may_be_lost() {
-            return;
-        }
+        let may_have_lost_data = has_reported_loss || self.cx.log_dirs.data_may_be_lost();
 
         for (topic, index, state) in image.partitions() {
+            if !may_have_lost_data && !has_lost_its_logs(state) {
+                continue;
+            }
+
             let was_only_replica =
                 state.replicas.as_slice() == [me.id] && topic.mod_revision < me.epoch.get();
             if was_only_replica && !is_internal(topic.name.as_str()) && !image.is_from_backup(topic, state) {

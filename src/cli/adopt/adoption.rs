@@ -4,8 +4,10 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_log::adopt::{Depth, KafkaMode, only_used_by_kafka};
+use ketcd_log::format::file_names::KRAFT_DIRECTORY;
 use ketcd_migration::mode::{self, MetadataSource};
 use ketcd_migration::zookeeper::ZooKeeperCluster;
 
@@ -27,6 +29,15 @@ pub struct Adoption {
 }
 
 impl Adoption {
+    /// Adds Kafka's `metadata.log.dir` to the old directories, if none of them has the metadata log.
+    pub fn with_metadata_directory(mut self) -> Self {
+        let has_log = |path: &PathBuf| read::is_directory(&path.join(KRAFT_DIRECTORY));
+        if !self.old.is_empty() && self.settings.kafka_has_kraft() && !self.old.iter().any(has_log) {
+            self.old.extend(self.settings.metadata_directory().filter(has_log));
+        }
+        self
+    }
+
     /// Makes the plan for the `new` directories. The old brokers must have stopped. With `is_part`, the other
     /// brokers are adopted on their own machines.
     pub async fn plan(&self, new: &[PathBuf], is_part: bool) -> Outcome<Plan> {

@@ -19,7 +19,7 @@ use ketcd_migration::replicas::{self, Difference, brokers_with_replicas};
 
 use super::adoption::Adoption;
 use super::disks::{Disks, check_creatable, is_on_same_mount};
-use super::new_directory::check_readable;
+use super::new_directory::check_access;
 use super::source::{Brokers, SourceCluster};
 use super::start::{self, Start};
 use super::summary::{with_differences, with_section};
@@ -49,6 +49,7 @@ pub async fn run(args: &AdoptArgs) -> Outcome {
         adoption.old = readable(adoption.settings.directories_of_kafka());
     }
 
+    let adoption = adoption.with_metadata_directory();
     let original = read_cluster(&adoption, args.part || args.wait, &mut report).await?;
     let start = Start::check(&adoption.settings.ketcd).await?;
     if args.wait {
@@ -198,10 +199,11 @@ fn check_own_brokers(
 
     if new.is_empty() {
         report.skip("the new directory, and the free space for it", name_new_directories(original));
-        return Ok(());
+    } else {
+        report.differences.extend(Disks::new(original, &original.metadata.image(), new)?.differences());
     }
-    report.differences.extend(Disks::new(original, &original.metadata.image(), new)?.differences());
-    check_permissions(&adoption.old, new, args.wait)
+    check_permissions(&adoption.old, new, args.wait)?;
+    start.check_files_again()
 }
 
 fn name_new_directories(original: &SourceCluster) -> &'static str {
@@ -213,7 +215,9 @@ fn name_new_directories(original: &SourceCluster) -> &'static str {
     }
 }
 
-/// Fails if the user who would write the `new` directories may not do so, or may not read the `old` ones.
+/// Fails if the user who would write the `new` directories may not do so, or may not read the `old` ones. If
+/// root runs the check, the process continues as that user, as the adoption does.
+///
 /// A pod that runs the check has its volume mounted read-only, which `accepts_read_only`.
 fn check_permissions(old: &[PathBuf], new: &[PathBuf], accepts_read_only: bool) -> Outcome {
     for path in new {
@@ -223,9 +227,9 @@ fn check_permissions(old: &[PathBuf], new: &[PathBuf], accepts_read_only: bool) 
         }
     }
 
-    let Some(first) = new.first().filter(|path| read::exists(path)) else { return Ok(()) };
-    continue_as_owner_of(first).map_err(|error| Error::cannot_write(first, &error))?;
-    old.iter().try_for_each(|path| check_readable(path, first))
+    let Some(owned) = new.first().filter(|path| read::exists(path)).or(old.first()) else { return Ok(()) };
+    continue_as_owner_of(owned).map_err(|error| Error::cannot_read(owned, &error))?;
+    new.iter().try_for_each(|data| check_access(old, data))
 }
 
 fn brokers(ids: &BTreeSet<BrokerId>) -> String {

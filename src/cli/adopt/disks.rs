@@ -164,6 +164,17 @@ impl Transfer {
     /// What to know about the owner of files that are linked into both an old and a new directory.
     fn owners(&self) -> Option<Difference> {
         let before = self.owner?;
+        if before != 0 && owner_of_new_files(&self.new, &self.old).is_ok_and(|owner| owner == 0) {
+            return Some(Difference {
+                what: format!("{} belongs to root", self.new.display()),
+                why: format!(
+                    "only root could run ketcd on it. To run ketcd as Kafka's user, run this before the adoption: \
+                     chown {before} {}",
+                    self.new.display()
+                ),
+            });
+        }
+
         Some(match self.other_owner() {
             None => Difference {
                 what: format!("the files keep their owner, user {before}"),

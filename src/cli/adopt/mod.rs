@@ -49,9 +49,7 @@ use super::prelude::*;
 #[command(after_help = "\
 Examples:
   ketcd adopt --check --kafka-config server.properties -c ketcd.toml   # while Kafka runs
-  ketcd adopt /var/lib/kafka/data --data ./ketcd-data        # only prints what would happen
-  ketcd adopt /var/lib/kafka/data --data ./ketcd-data --zookeeper zk-1:2181,zk-2:2181/kafka --yes
-  ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster --yes
+  ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster           # only prints the plan
   # A broker with two disks:
   ketcd adopt /disk-1/kafka /disk-2/kafka --data /disk-1/ketcd,/disk-2/ketcd --yes
   # One of several machines, with a check of the settings:
@@ -63,7 +61,7 @@ written. To serve the data with an etcd of your own: ketcd meta copy --data NEW 
 --cluster NAME")]
 pub struct AdoptArgs {
     /// Data directories of the stopped brokers; or the files that --part has written
-    #[arg(value_name = "DIR|FILE", required_unless_present_any = ["join", "remove_old", "check"])]
+    #[arg(value_name = "DIR|FILE", value_delimiter = ',', required_unless_present_any = ["join", "remove_old", "check"])]
     directories: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist; for several brokers it gets a directory
     /// node-ID for each. For several disks, name one on each, separated by commas
@@ -130,7 +128,7 @@ impl AdoptArgs {
 
     /// Reads and checks the cluster in the `old` directories, and prints the plan.
     async fn plan(&self, old: &[PathBuf]) -> Outcome<Plan> {
-        let adoption = Adoption { old: old.to_vec(), ..self.adoption()? };
+        let adoption = Adoption { old: old.to_vec(), ..self.adoption()? }.with_metadata_directory();
         let plan = adoption.plan(&self.data, self.part || self.wait).await?;
         Summary::of(&plan).print(&self.data, self.output)?;
         Ok(plan)

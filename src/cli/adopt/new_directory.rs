@@ -5,7 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ketcd_base::sys::files::owner::create_for_owner_of;
+use ketcd_base::sys::files::owner::{continue_as_owner_of, create_for_owner_of};
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_embedded_etcd::{self as embedded_etcd, EmbeddedEtcd, EmbeddedOptions};
@@ -44,10 +44,15 @@ impl NewDirectories {
     /// Creates the `new` directories and locks them. Another adoption may have written them since the plan
     /// was made.
     pub fn take(old: &[PathBuf], new: &[PathBuf]) -> Outcome<Self> {
-        // ORDER: with the first lock, root continues as a user who may be unable to create the others.
+        // ORDER: after the first directory, root would continue as a user who may be unable to create the
+        // others.
         for data in new {
             let like = old.iter().find(|old| is_on_same_mount(old, data)).or(old.first()).unwrap_or(data);
             create_for_owner_of(like, data).map_err(|error| Error::cannot_write(data, &error))?;
+        }
+        for data in new {
+            continue_as_owner_of(data).map_err(|error| Error::cannot_write(data, &error))?;
+            check_access(old, data)?;
         }
         let locks = new.iter().map(|data| lock_to_change(data)).collect::<Outcome<_>>()?;
         check_unused(new)?;
@@ -55,7 +60,6 @@ impl NewDirectories {
         // ORDER: the first directory proves that the others belong to an interrupted attempt.
         let mut roots = Vec::new();
         for data in new.iter().rev() {
-            old.iter().try_for_each(|path| check_readable(path, data))?;
             let volume = start_again(data).map_err(|error| Error::cannot_write(data, &error))?;
             roots.insert(0, (data.clone(), volume));
         }
@@ -154,9 +158,19 @@ impl Drop for NewDirectories {
     }
 }
 
-/// Fails if this process may not read the directory `old`. If root runs the command, the process has become
-/// the owner of the new directory `data` by now.
-pub fn check_readable(old: &Path, data: &Path) -> Outcome {
+/// Fails if this process may not reach the new directory `data`, or may not read the `old` ones. If root runs
+/// the command, the process has become the owner of `data` by now.
+pub fn check_access(old: &[PathBuf], data: &Path) -> Outcome {
+    let absolute = std::path::absolute(data).map_err(|error| Error::cannot_write(data, &error))?;
+    if !read::exists(&absolute) && !read::is_absent(&absolute) {
+        return Err(Error::failure("the owner of the new directory may not enter a directory above it")
+            .at(absolute.display())
+            .help("the new directory belongs to Kafka's user: choose a place beside Kafka's directory"));
+    }
+    old.iter().try_for_each(|path| check_readable(path, data))
+}
+
+fn check_readable(old: &Path, data: &Path) -> Outcome {
     match read::directory(old) {
         Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
             Err(Error::failure("the owner of the new directory may not read the old one")

@@ -31,18 +31,28 @@ fn recorded(data: &Path) -> Outcome<Option<Vec<OldDirectory>>> {
     OldDirectory::read_all(data).map_err(|error| Error::cannot_read(data, &error))
 }
 
-fn check_unchanged(old: &OldDirectory, data: &Path) -> Outcome {
-    if !old.was_used_again().map_err(|error| Error::cannot_read(&old.path, &error))? {
+/// Fails if `is_changed` says that a broker has used the `old` directory since it was adopted into `data`.
+fn check_unchanged(
+    old: &OldDirectory,
+    data: &Path,
+    is_changed: fn(&OldDirectory) -> io::Result<bool>,
+) -> Outcome {
+    if !is_changed(old).map_err(|error| Error::cannot_read(&old.path, &error))? {
         return Ok(());
     }
 
+    let by_hand = if read::is_within(data, &old.path) {
+        "delete the old partitions' folders yourself, but NOT the old directory, which contains the new one"
+    } else {
+        "delete the old directory yourself"
+    };
     let data = data.display();
     Err(Error::failure(format!(
         "a broker has used this directory since it was adopted: it may have records that {data} lacks"
     ))
     .at(old.path.display())
     .help(format!("keep {data}: only it has the records that ketcd has got"))
-    .help("if no client has written to the old broker since, you can delete the old directory yourself")
+    .help(format!("if no client has written to the old broker since, you can {by_hand}"))
     .help("another adoption needs a new directory, and an empty etcd"))
 }
 
@@ -56,7 +66,9 @@ pub fn check_adopted(data: &Path, present: &[PathBuf]) -> Outcome {
     }
 
     match (recorded(data)?, present.first()) {
-        (Some(directories), _) => directories.iter().try_for_each(|old| check_unchanged(old, data)),
+        (Some(directories), _) => {
+            directories.iter().try_for_each(|old| check_unchanged(old, data, OldDirectory::was_used_again))
+        }
         (None, None) => Ok(()),
         (None, Some(old)) => Err(Error::failure(format!(
             "the new directory is in use, and was not adopted from {}",
@@ -79,7 +91,7 @@ pub fn remove(new: &[PathBuf], is_confirmed: bool) -> Outcome {
                 .map_err(|error| Error::cannot_write(&old.path, &error))?;
             let lock =
                 lock.ok_or_else(|| Error::failure("a broker uses this directory").at(old.path.display()))?;
-            check_unchanged(&old, data)?;
+            check_unchanged(&old, data, OldDirectory::may_have_new_records)?;
             directories.push((old, lock));
         }
     }

@@ -87,9 +87,13 @@ impl BothSettings {
         let Some(KafkaSettings { values, .. }) = &self.kafka else { return Vec::new() };
         let mut directories =
             if sets_log_dirs(values) { config::log_dirs(values) } else { vec![DEFAULT_OF_KAFKA.into()] };
-        let metadata = values.text("metadata.log.dir").map(PathBuf::from);
-        directories.extend(metadata.filter(|path| !directories.contains(path)));
+        directories.extend(self.metadata_directory().filter(|path| !directories.contains(path)));
         directories
+    }
+
+    /// Kafka's `metadata.log.dir`.
+    pub fn metadata_directory(&self) -> Option<PathBuf> {
+        self.kafka.as_ref()?.values.text("metadata.log.dir").map(PathBuf::from)
     }
 
     /// Whether ketcd's settings name its log directories.

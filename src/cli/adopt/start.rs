@@ -63,6 +63,14 @@ impl Start {
         Ok(Self { config: Arc::new(config), warnings, has_endpoints })
     }
 
+    /// Reads the certificates again, after root has become the user that will own the new directories.
+    pub fn check_files_again(&self) -> Outcome {
+        Security::of_files(self.config.broker()).map(drop).map_err(|error| {
+            start_error(&error)
+                .help("the broker will run as the owner of its log directory: let that user read the file")
+        })
+    }
+
     /// Fails if etcd would refuse the metadata of the cluster `cluster_id`. Returns why that could not be
     /// checked, if so.
     pub async fn check_etcd(&self, cluster_id: &str) -> Outcome<Option<String>> {

@@ -68,7 +68,9 @@ fn check_old_unused(directory: &Path, is_first_start: bool) -> Outcome {
             "a broker has used {path} since it was adopted: it may have records that {} lacks",
             directory.display()
         );
-        match old.was_used_again() {
+        // The first start also minds topics and ACLs that Kafka may have got, because it is not too late to
+        // adopt again.
+        match if is_first_start { old.was_used_again() } else { old.may_have_new_records() } {
             Ok(true) if is_first_start => {
                 return Err(Error::new(ErrorKind::InvalidConfig, used)
                     .help(

@@ -6,12 +6,13 @@ use std::path::{Path, PathBuf};
 
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::{read, small_file};
-use ketcd_base::types::{checksum, ids};
+use ketcd_base::types::{TopicPartition, checksum, ids};
 use serde::{Deserialize, Serialize};
 use uuid::Uuid;
 
 use crate::format::file_names::{
-    CLEAN_SHUTDOWN, META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REPLICATION_CHECKPOINT,
+    CLEAN_SHUTDOWN, KRAFT_DIRECTORY, META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REPLICATION_CHECKPOINT,
+    SegmentFile,
 };
 
 /// In the new directory.
@@ -26,13 +27,21 @@ const REMOVED: &[u8] =
 pub struct OldDirectory {
     pub path: PathBuf,
     fingerprint: Uuid,
+    /// A hash of the names and sizes of all segments. Version 0.6.0 did not write it.
+    #[serde(default)]
+    segments: Option<Uuid>,
     /// The names of the logs that were taken over.
     pub logs: Vec<String>,
 }
 
 impl OldDirectory {
     pub fn new(path: &Path, logs: Vec<String>) -> io::Result<Self> {
-        Ok(Self { path: path.to_owned(), fingerprint: fingerprint(path)?, logs })
+        Ok(Self {
+            path: path.to_owned(),
+            fingerprint: fingerprint(path)?,
+            segments: Some(hash_of_segments(path)?),
+            logs,
+        })
     }
 
     pub fn write_all(directories: &[Self], new: &Path) -> io::Result<()> {
@@ -61,6 +70,12 @@ impl OldDirectory {
         Ok(meta.as_deref() != Some(REMOVED) && fingerprint(&self.path)? != self.fingerprint)
     }
 
+    /// Whether a broker may have written records to it since the adoption. A start of Kafka that has failed
+    /// counts as a use, but leaves the segments as they were.
+    pub fn may_have_new_records(&self) -> io::Result<bool> {
+        Ok(self.was_used_again()? && Some(hash_of_segments(&self.path)?) != self.segments)
+    }
+
     /// No broker starts on it afterwards.
     pub fn mark_removed(&self) -> io::Result<()> {
         Volume::open(&self.path)?.write_atomically(META_PROPERTIES, REMOVED)
@@ -73,6 +88,34 @@ fn fingerprint(directory: &Path) -> io::Result<Uuid> {
     for name in [META_PROPERTIES, RECOVERY_POINT_CHECKPOINT, REPLICATION_CHECKPOINT, CLEAN_SHUTDOWN] {
         if let Some(bytes) = small_file::read_if_present(&directory.join(name))? {
             content.extend(name.bytes().chain(bytes));
+        }
+    }
+    Ok(ids::derive_uuid(&content))
+}
+
+/// A hash of the names and sizes of the segments that have records, without the metadata log.
+fn hash_of_segments(directory: &Path) -> io::Result<Uuid> {
+    let volume = Volume::open_existing(directory)?;
+    let sorted_names = |path: &str| {
+        let mut names: Vec<String> =
+            volume.list(path)?.unwrap_or_default().into_iter().map(|it| it.name).collect();
+        names.sort_unstable();
+        io::Result::Ok(names)
+    };
+
+    let mut content = Vec::new();
+    for log in sorted_names("")? {
+        let is_log =
+            TopicPartition::from_directory_name(&log).is_some() && read::is_directory(&directory.join(&log));
+        if !is_log || log == KRAFT_DIRECTORY {
+            continue;
+        }
+
+        for name in sorted_names(&log)?.iter().filter(|name| SegmentFile::Log.base_offset(name).is_some()) {
+            let size_bytes = volume.file_size(&format!("{log}/{name}"))?.unwrap_or_default();
+            if size_bytes > 0 {
+                content.extend(format!("{log}/{name} {size_bytes}\n").bytes());
+            }
         }
     }
     Ok(ids::derive_uuid(&content))

@@ -167,3 +167,17 @@ fn check_refuses_an_etcd_that_runs_without_the_configured_tls_and_lists_one_that
     let (code, text) = check(&ports.address());
     assert!(code != 0 && text.contains("etcd"), "{text}");
 }
+
+#[test]
+fn image_does_not_start_empty_above_the_directory_that_it_should_adopt() {
+    let volume = directory();
+    let old = volume.path().join("kafka-logs");
+    fs::create_dir(&old).unwrap();
+    fs::write(old.join("meta.properties"), KRAFT).unwrap();
+    add_log(&old, "t-0");
+
+    let mut command = harness::program::command();
+    command.args(["broker", "--kafka-image"]).env("KETCD_ADOPT", "true").env("KAFKA_LOG_DIRS", volume.path());
+    let text = String::from_utf8(command.output().unwrap().stderr).unwrap();
+    assert!(text.contains(&format!("set KAFKA_LOG_DIRS={}", old.display())), "{text}");
+}

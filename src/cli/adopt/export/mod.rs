@@ -19,7 +19,9 @@ use ketcd_migration::replicas::brokers_with_replicas;
 
 use self::shared_files::SharedFiles;
 use super::source::mismatches::logs_without_topic_id;
-use super::source::{Brokers, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories};
+use super::source::{
+    Brokers, check_all_named, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories,
+};
 use crate::prelude::*;
 
 /// Options of `ketcd export-kraft`.
@@ -39,7 +41,7 @@ each machine:
   ketcd export-kraft /var/lib/ketcd --metadata broker-1 --metadata broker-2 --metadata broker-3")]
 pub struct ExportArgs {
     /// Data directories of the stopped brokers
-    #[arg(value_name = "DIR", required = true)]
+    #[arg(value_name = "DIR", value_delimiter = ',', required = true)]
     directories: Vec<PathBuf>,
     /// The files ketcd-metadata of all brokers, if other brokers' directories are on other machines
     #[arg(long, value_name = "FILE")]
@@ -67,6 +69,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         return Err(Error::failure("none of these directories has the cluster's metadata")
             .help("ketcd keeps it in the first of log.dirs: name that directory too"));
     };
+    check_all_named(&directories, |broker| metadata.directories_of(broker))?;
     check_untiered(&metadata)?;
     let brokers: BTreeSet<i32> =
         brokers_with_replicas(&metadata.image()).into_iter().map(BrokerId::get).collect();
@@ -121,6 +124,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         count(metadata.image().topics.len(), "topic"),
     );
     crate::terminal::output::messages(&Screen::lines(&properties(&voters, &paths)));
+    message!("If it has metadata.log.dir, remove that: the metadata is in the first of log.dirs.");
     Ok(())
 }
 

@@ -48,6 +48,7 @@ pub fn missing_logs(directories: &[SourceDirectory], metadata: &KafkaMetadata) -
                     topic.name
                 ))
                 .help("name all directories in its log.dirs; if they are copies, copy them again")
+                .help("if the log's directory is a symbolic link, move the log itself to that place")
                 .help("if the broker was killed while the topic was created, start it once more and stop it")
             }));
         }

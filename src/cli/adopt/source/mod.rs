@@ -347,7 +347,7 @@ pub fn has_metadata_of_kafka(directory: &Path) -> std::io::Result<bool> {
 }
 
 /// A broker with several log directories must be taken over with all of them: `of` returns their ids.
-fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid::Uuid>) -> Outcome {
+pub fn check_all_named(directories: &[SourceDirectory], of: impl Fn(i32) -> Vec<uuid::Uuid>) -> Outcome {
     let mut given: BTreeMap<i32, Vec<&SourceDirectory>> = BTreeMap::new();
     for directory in directories {
         given.entry(directory.meta.node_id).or_default().push(directory);
@@ -372,10 +372,7 @@ fn left_out(directory: &SourceDirectory, image: &ClusterImage) -> impl Iterator<
     let names = unknown.map(|log| log.partition.to_string()).chain(directory.others.iter().cloned());
     names.map(|name| Difference {
         what: format!("directory {name}"),
-        why: format!(
-            "left out: the cluster's metadata has no such partition on broker {}",
-            directory.meta.node_id
-        ),
+        why: format!("left out: it is not the current log of a replica on broker {}", directory.meta.node_id),
     })
 }
 
@@ -411,7 +408,16 @@ fn check_config(config: &Config, entity: &ConfigEntity, key: &str, value: &str) 
     };
     let change = [Change::new(key, AlterOp::Set, Some(value))];
     let checked = validate_change(config, &Dynamic::default(), owner, &BTreeMap::new(), &change);
-    checked.map(drop).map_err(|error| error.to_string())
+    checked.map(drop).map_err(|error| {
+        // Operators renew a certificate this way, and often leave the old one in the broker's file.
+        if key.ends_with("store.location") {
+            format!(
+                "Kafka has used {value:?} instead of the store in its file, so name that in ketcd's settings"
+            )
+        } else {
+            error.to_string()
+        }
+    })
 }
 
 #[cfg(test)]

@@ -12,11 +12,15 @@ const SURVIVORS: [(&str, usize); 3] = [("replicated", 0), ("replicated", 1), ("s
 
 fn start_two_brokers(mode: Mode) -> Option<Kafka> {
     let mut kafka = Kafka::start(mode, "")?;
+    add_second_broker(&mut kafka);
+    Some(kafka)
+}
+
+fn add_second_broker(kafka: &mut Kafka) {
     kafka.add_broker(&[kafka.path("old-2")], "");
     block_on(client::until(&[kafka.address().to_owned()], "none", "both are known", |it| {
         it.brokers.len() == 2
     }));
-    Some(kafka)
 }
 
 /// Starts a cluster that has lost broker 2 with its disk, and was asked to delete `scratch` after that.
@@ -135,6 +139,34 @@ fn every_form_goes_on_without_a_dead_broker_of_zookeeper() {
 #[test]
 fn every_form_goes_on_without_a_dead_broker_of_kraft() {
     goes_on_without_a_dead_broker(Mode::KRaft);
+}
+
+#[test]
+fn group_reads_all_new_records_of_a_partition_that_begins_empty() {
+    let Some(mut kafka) = Kafka::start(Mode::KRaft, "") else { return };
+    // The first group creates `__consumer_offsets` while only broker 1 exists.
+    kafka.fill("first", &[&[1]]);
+    kafka.run("topic consume first --group early --from start -n 100");
+    add_second_broker(&mut kafka);
+    kafka.fill("single", &[&[2]]);
+    kafka.run("topic consume single --group readers --from start -n 80");
+    kafka.stop();
+
+    let adoption = kafka.adoption("new").with_options(WITHOUT);
+    adoption.adopt();
+    let mut ketcd = adoption.broker().started();
+    kafka.append("single", 0, "second");
+    assert!(kafka.read("single", 0)[0].starts_with("80:"));
+    assert_eq!(kafka.run("topic consume single --group readers -e").lines().count(), 100);
+
+    eventually_blocking("health reports the loss", || {
+        program::ketcd(&["cluster", "health", "-b", kafka.address()]).1.contains("single-0")
+    });
+    kafka.run("cluster accept-loss single --yes");
+    ketcd.stop();
+    ketcd.start();
+    assert_eq!(kafka.read("single", 0).len(), 100);
+    kafka.run("cluster health");
 }
 
 #[test]

@@ -173,6 +173,10 @@ fn of_compared_settings(kafka: &Kafka, right: &Adoption) -> Vec<Case> {
     vec![
         Case::new("a retention would shrink", right.clone().with_setting("log.retention.ms=1000")),
         Case::new("ACLs would not be enforced", kafka_has(AUTHORIZER)),
+        Case::new(
+            "which ketcd cannot run",
+            kafka_has("authorizer.class.name=org.openpolicyagent.kafka.OpaAuthorizer"),
+        ),
         Case::new("logins would not be enforced", kafka_has(PLAIN_LOGINS)),
         Case::new("Kafka has tiered storage", kafka_has("remote.log.storage.system.enable=true")),
         Case::new("no broker has run with this file alone", no_broker),
@@ -233,7 +237,12 @@ fn of_the_new_directory(kafka: &Kafka, right: &Adoption, small: &MemoryDisk) -> 
     fs::create_dir(kafka.path("other-owner")).unwrap();
     chown(kafka.path("other-owner"), Some(OTHER_USER), Some(OTHER_USER)).unwrap();
     fs::set_permissions(kafka.path("old-a"), Permissions::from_mode(0o700)).unwrap();
+
+    fs::create_dir_all(kafka.path("private/new")).unwrap();
+    chown(kafka.path("private/new"), Some(OTHER_USER), Some(OTHER_USER)).unwrap();
+    fs::set_permissions(kafka.path("private"), Permissions::from_mode(0o700)).unwrap();
     vec![
+        Case::new("may not enter a directory above it", into(kafka.path("private/new"))),
         Case::new("may not read the old one", into(kafka.path("other-owner"))),
         Case::new("also a directory above it", into(format!("{0},{0}/below", right.new))),
         Case::new("the new directory is not empty", into(kafka.path("used"))),
@@ -286,7 +295,8 @@ fn of_zookeeper(kafka: &Kafka, right: &Adoption, closed: &Ports) -> Vec<Case> {
 }
 
 fn of_kraft(kafka: &Kafka, right: &Adoption) -> Vec<Case> {
-    let without_metadata = kafka.adoption("new");
+    let without_metadata =
+        Adoption { kafka_config: file_without(kafka, "metadata.log.dir"), ..kafka.adoption("new") };
     let metadata_log = kafka.path(&format!("old-metadata/__cluster_metadata-0/{FIRST_SEGMENT}"));
     let topic_id = Damage::Missing { path: format!("{}/partition.metadata", log_of(kafka, "orders-0")) };
     vec![

@@ -56,6 +56,7 @@ fn is_adopted_in_place(mode: Mode) {
     assert_eq!(read_all(&kafka), records);
     ketcd.stop();
 
+    assert_contains(&ends_with(1, &format!("export-kraft {}", new[1])), &["2 log directories"]);
     ends_with(0, &format!("adopt --remove-old --data {} --yes", adoption.new));
     for (old, new) in old.iter().zip(&new) {
         assert_eq!(segments(old), Vec::<PathBuf>::new());
@@ -63,6 +64,8 @@ fn is_adopted_in_place(mode: Mode) {
     }
     ketcd.start();
     assert_eq!(read_all(&kafka), records);
+    ketcd.stop();
+    ends_with(0, &format!("export-kraft {}", adoption.new));
 }
 
 #[test]
@@ -73,4 +76,19 @@ fn broker_with_two_disks_and_zookeeper_is_adopted_in_place() {
 #[test]
 fn broker_with_two_disks_and_kraft_is_adopted_in_place() {
     is_adopted_in_place(Mode::KRaft);
+}
+
+#[test]
+fn separate_metadata_log_is_found_through_kafkas_file() {
+    let Some(mut kafka) = Kafka::without_brokers(Mode::KRaft) else { return };
+    kafka.add_broker(&[kafka.path("old")], &format!("metadata.log.dir={}", kafka.path("metadata")));
+    kafka.fill("orders", &[&[1]]);
+    let records = kafka.read("orders", 0);
+
+    let adoption = kafka.adoption("new");
+    adoption.check(0);
+    kafka.stop();
+    adoption.adopt();
+    let _ketcd = adoption.broker().started();
+    assert_eq!(kafka.read("orders", 0), records);
 }

@@ -182,7 +182,8 @@ fn kafka_that_is_started_on_an_adopted_volume_fails_and_harms_nothing() {
     container.ok("echo new | ketcd topic produce orders && remember ketcd 301 && stop_broker");
 
     container.ok("! start_kafka >/dev/null && grep -q 'not in the form of topic-partition' /tmp/kafka.log");
-    container.ok("start_image && has_state ketcd && stop_broker");
+    container.ok("start_image && has_state ketcd && ! grep 'since it was adopted' /tmp/ketcd.log");
+    container.ok("ketcd adopt --remove-old --data /tmp/kraft-combined-logs/ketcd && stop_broker");
     container.ok(&format!("{UNDO} && restart_kafka && has_state kafka"));
 }
 

@@ -18,6 +18,8 @@ use crate::prelude::*;
 
 /// The name of ketcd's log directory inside of Kafka's.
 pub const FOLDER: &str = "ketcd";
+/// That image names its log directory after the container, as in `/kafka/kafka-logs-HOST`.
+const VOLUME_OF_WURSTMEISTER: &str = "/kafka";
 
 /// What the log directories of a container hold.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -109,6 +111,14 @@ impl LogDirectories {
         Err(refusal("Apache Kafka has not used this log directory")
             .at(path.display())
             .help("mount all volumes that Kafka had, and keep its log.dirs until they are adopted"))
+    }
+
+    /// Returns a log directory of Kafka that the settings do not name. It may lie one level below a named
+    /// directory, or where wurstmeister's image has put it.
+    pub fn unnamed_of_kafka(&self) -> Option<PathBuf> {
+        let parents = self.iter().chain([Path::new(VOLUME_OF_WURSTMEISTER)]);
+        let entries = parents.flat_map(|parent| read::directory(parent).unwrap_or_default());
+        entries.map(|(path, _)| path).find(|path| is_of_kafka(path))
     }
 
     /// Creates ketcd's folders for the user of this container. If the adoption created them, a container of

@@ -53,6 +53,15 @@ impl Request {
     pub fn check(self, directories: &LogDirectories, state: State) -> Outcome {
         match (self, state) {
             (Self::Adopt, State::Empty) => {
+                if let Some(found) = directories.unnamed_of_kafka() {
+                    let found = found.display();
+                    return Err(refusal(format!(
+                        "Kafka's data is in {found}, but log.dirs is {directories}"
+                    ))
+                    .help(format!("to adopt it, set KAFKA_LOG_DIRS={found}"))
+                    .help(format!("to start empty, remove {VARIABLE}")));
+                }
+
                 message!("{VARIABLE}: {directories} has no data of Apache Kafka, so the broker starts empty");
                 Ok(())
             }
