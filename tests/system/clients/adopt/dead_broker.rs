@@ -1,6 +1,6 @@
 //! Broker 2 is dead for good, and each form of `ketcd adopt` goes on with `--without-broker 2`.
 
-use harness::{Process, block_on, client, eventually_blocking, program};
+use harness::{Process, eventually_blocking, program};
 
 use super::ends_with;
 use super::fixture::{Adoption, Kafka, Mode};
@@ -12,15 +12,8 @@ const SURVIVORS: [(&str, usize); 3] = [("replicated", 0), ("replicated", 1), ("s
 
 fn start_two_brokers(mode: Mode) -> Option<Kafka> {
     let mut kafka = Kafka::start(mode, "")?;
-    add_second_broker(&mut kafka);
-    Some(kafka)
-}
-
-fn add_second_broker(kafka: &mut Kafka) {
     kafka.add_broker(&[kafka.path("old-2")], "");
-    block_on(client::until(&[kafka.address().to_owned()], "none", "both are known", |it| {
-        it.brokers.len() == 2
-    }));
+    Some(kafka)
 }
 
 /// Starts a cluster that has lost broker 2 with its disk, and was asked to delete `scratch` after that.
@@ -147,7 +140,7 @@ fn group_reads_all_new_records_of_a_partition_that_begins_empty() {
     // The first group creates `__consumer_offsets` while only broker 1 exists.
     kafka.fill("first", &[&[1]]);
     kafka.run("topic consume first --group early --from start -n 100");
-    add_second_broker(&mut kafka);
+    kafka.add_broker(&[kafka.path("old-2")], "");
     kafka.fill("single", &[&[2]]);
     kafka.run("topic consume single --group readers --from start -n 80");
     kafka.stop();

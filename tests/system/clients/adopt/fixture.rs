@@ -74,6 +74,10 @@ impl Kafka {
         };
         broker.start();
         self.brokers.push(broker);
+
+        // With ZooKeeper, a broker serves before the controller has told it of any broker.
+        let all_are_known = |view: &client::View| view.brokers.len() == self.brokers.len();
+        block_on(client::until(&[self.address().to_owned()], "none", "all brokers are known", all_are_known));
     }
 
     /// The settings with which a node finds the controller that has this id.

@@ -349,7 +349,10 @@ fn damaged_copies_are_refused(original: &Path) {
         "metadata cannot be read",
     );
     copy(
-        &|at| std::fs::write(at.join("meta.properties"), "version=0\nbroker.id=1\n").unwrap(),
+        &|at| {
+            std::fs::write(at.join("meta.properties"), "version=0\nbroker.id=1\n").unwrap();
+            std::fs::remove_dir_all(at.join("__cluster_metadata-0")).unwrap();
+        },
         "--zookeeper HOSTS",
     );
 

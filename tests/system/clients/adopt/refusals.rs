@@ -213,7 +213,8 @@ fn of_old_directories(kafka: &Kafka, right: &Adoption) -> Vec<Case> {
     let naming = |old: String| Adoption { old, ..right.clone() };
     let also_naming = |more: &str| naming(format!("{} {more}", right.old));
     let other_cluster = directory_like_the_first(kafka, "other-cluster", "cluster.id=", "cluster.id=other");
-    let sealed = Damage::flipped_bit(format!("{}/{FIRST_SEGMENT}", log_of(kafka, "rolled-0")), 100);
+    // The position is in the first record, which may be the only one of the segment.
+    let sealed = Damage::flipped_bit(format!("{}/{FIRST_SEGMENT}", log_of(kafka, "rolled-0")), 70);
     vec![
         Case::new("batch crc is", right.clone().with_options("--verify")).with(sealed),
         Case::new("but its logs are here", right.clone().with_options("--without-broker 1")),
