@@ -1,8 +1,8 @@
 //! `ketcd adopt --check`: runs the checks of the adoption and of a broker's start while Kafka still serves
 //! clients. It writes, locks and binds nothing.
 //!
-//! The check has no refusals of its own. It takes the steps of [`Adoption`], [`Disks`] and [`Start`], and
-//! lists the steps for which it lacks something.
+//! The check takes the steps of [`Adoption`], [`Disks`] and [`Start`], so a new refusal there needs no change
+//! here. It lists the steps that it has to skip.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -138,7 +138,7 @@ fn check_other_brokers(
     let others = &(&brokers_with_replicas(image) - &original.brokers) - dead;
     if !others.is_empty() && !original.brokers.is_empty() {
         report.skip(
-            format!("the log directories of {}", brokers(&others)),
+            format!("the log directories of the other brokers ({})", words::list(&others)),
             "run the check on each broker's machine",
         );
     }
@@ -146,12 +146,11 @@ fn check_other_brokers(
     // If no broker runs, Kafka has been stopped for the move.
     let down = if original.running.is_empty() { BTreeSet::new() } else { &others - &original.running };
     if waits_for_all && !down.is_empty() {
-        return Err(Error::failure(format!(
-            "--join would wait for {}: down, but with replicas",
-            brokers(&down)
-        ))
-        .help("start all brokers")
-        .help(in_etcd::without_broker_help(&down)));
+        let why = format!(
+            "the move would wait for brokers that have replicas and are down: {}",
+            words::list(&down)
+        );
+        return Err(Error::failure(why).help("start all brokers").help(in_etcd::without_broker_help(&down)));
     }
 
     report.differences.extend(down.iter().map(|broker| Difference {
@@ -218,7 +217,7 @@ fn name_new_directories(original: &SourceCluster) -> &'static str {
 /// Fails if the user who would write the `new` directories may not do so, or may not read the `old` ones. If
 /// root runs the check, the process continues as that user, as the adoption does.
 ///
-/// A pod that runs the check has its volume mounted read-only, which `accepts_read_only`.
+/// With `accepts_read_only`, a read-only mount passes, because the pod of a check mounts Kafka's volume so.
 fn check_permissions(old: &[PathBuf], new: &[PathBuf], accepts_read_only: bool) -> Outcome {
     for path in new {
         match check_creatable(path) {
@@ -230,10 +229,6 @@ fn check_permissions(old: &[PathBuf], new: &[PathBuf], accepts_read_only: bool) 
     let Some(owned) = new.first().filter(|path| read::exists(path)).or(old.first()) else { return Ok(()) };
     continue_as_owner_of(owned).map_err(|error| Error::cannot_read(owned, &error))?;
     new.iter().try_for_each(|data| check_access(old, data))
-}
-
-fn brokers(ids: &BTreeSet<BrokerId>) -> String {
-    format!("{} {}", if ids.len() == 1 { "broker" } else { "brokers" }, words::list(ids))
 }
 
 impl Report {

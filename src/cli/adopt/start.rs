@@ -119,7 +119,7 @@ async fn is_any_open(endpoints: &[String]) -> bool {
 /// Fails if ketcd's settings `keys` have another id than `broker`.
 pub fn check_node_id(keys: &BrokerConfig, broker: BrokerId) -> Outcome {
     let Some(id) = keys.node_id.filter(|id| *id != broker) else { return Ok(()) };
-    Err(Error::failure(format!("the directories are those of broker {broker}, but node.id is {id}"))
+    Err(Error::failure(format!("the directories belong to broker {broker}, but node.id is {id}"))
         .help("brokers keep their ids: set node.id, for example to {100+ordinal} in a pod"))
 }
 
