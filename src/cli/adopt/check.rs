@@ -202,7 +202,8 @@ fn check_own_brokers(
         report.differences.extend(Disks::new(original, &original.metadata.image(), new)?.differences());
     }
     check_permissions(&adoption.old, new, args.wait)?;
-    start.check_files_again()
+    report.unchecked.extend(start.doubt_about_files());
+    Ok(())
 }
 
 fn name_new_directories(original: &SourceCluster) -> &'static str {

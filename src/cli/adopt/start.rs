@@ -9,6 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ketcd_base::net;
 use ketcd_base::types::{BrokerId, Clock};
+use ketcd_config::problem::Severity;
 use ketcd_config::{self as config, BrokerConfig, Config, Entry, EtcdEndpoints, LoadOptions};
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::backup::Backup;
@@ -63,11 +64,18 @@ impl Start {
         Ok(Self { config: Arc::new(config), warnings, has_endpoints })
     }
 
-    /// Reads the certificates again, after root has become the user that will own the new directories.
-    pub fn check_files_again(&self) -> Outcome {
-        Security::of_files(self.config.broker()).map(drop).map_err(|error| {
-            start_error(&error)
-                .help("the broker will run as the owner of its log directory: let that user read the file")
+    /// Reads the settings and the certificates again, after root has become the user that will own the new
+    /// directories. A failure is only a doubt, because this process lacks that user's supplementary groups.
+    pub fn doubt_about_files(&self) -> Option<Difference> {
+        let failure = match self.config.load_again() {
+            Ok(config) => format!("{:#}", Security::of_files(config.broker()).err()?),
+            Err(errors) => errors.problems.into_iter().find(|it| it.severity == Severity::Error)?.headline,
+        };
+        Some(Difference {
+            what: "the permissions of the user who owns the log directory".to_owned(),
+            why: format!(
+                "a broker that runs as this user may not start ({failure}). Run the check as this user"
+            ),
         })
     }
 

@@ -27,7 +27,7 @@ const REMOVED: &[u8] =
 pub struct OldDirectory {
     pub path: PathBuf,
     fingerprint: Uuid,
-    /// A hash of the names and sizes of all segments. Version 0.6.0 did not write it.
+    /// See [`hash_of_segments`]. Version 0.6.0 did not write it.
     #[serde(default)]
     segments: Option<Uuid>,
     /// The names of the logs that were taken over.
@@ -93,7 +93,8 @@ fn fingerprint(directory: &Path) -> io::Result<Uuid> {
     Ok(ids::derive_uuid(&content))
 }
 
-/// A hash of the names and sizes of the segments that have records, without the metadata log.
+/// A hash of the names, sizes and modification times of the segments that have records. It leaves out the
+/// metadata log.
 fn hash_of_segments(directory: &Path) -> io::Result<Uuid> {
     let volume = Volume::open_existing(directory)?;
     let sorted_names = |path: &str| {
@@ -112,9 +113,11 @@ fn hash_of_segments(directory: &Path) -> io::Result<Uuid> {
         }
 
         for name in sorted_names(&log)?.iter().filter(|name| SegmentFile::Log.base_offset(name).is_some()) {
-            let size_bytes = volume.file_size(&format!("{log}/{name}"))?.unwrap_or_default();
+            let path = format!("{log}/{name}");
+            let size_bytes = volume.file_size(&path)?.unwrap_or_default();
             if size_bytes > 0 {
-                content.extend(format!("{log}/{name} {size_bytes}\n").bytes());
+                let modified_ms = volume.modified_ms(&path)?.unwrap_or_default();
+                content.extend(format!("{path} {size_bytes} {modified_ms}\n").bytes());
             }
         }
     }

@@ -181,3 +181,25 @@ fn image_does_not_start_empty_above_the_directory_that_it_should_adopt() {
     let text = String::from_utf8(command.output().unwrap().stderr).unwrap();
     assert!(text.contains(&format!("set KAFKA_LOG_DIRS={}", old.display())), "{text}");
 }
+
+#[test]
+fn old_segment_that_was_written_again_with_the_same_size_is_not_removed() {
+    let old = directory();
+    let mut before = Broker::dev(old.path(), &[]).started();
+    before.run(&["topic", "create", "t"]).ok();
+    before.run_with(&["topic", "produce", "t"], "a\n").ok();
+    before.stop();
+    let new = directory();
+    let [old_path, new_path] = [&old, &new].map(|it| it.path().to_str().unwrap());
+    assert_eq!(ketcd(&["adopt", old_path, "--data", new_path, "--yes"]).0, 0);
+    Broker::dev(new.path(), &[]).started().stop();
+    let remove = || ketcd(&["adopt", "--remove-old", "--data", new_path]);
+
+    // A start that fails removes only this marker.
+    fs::remove_file(old.path().join(".kafka_cleanshutdown")).unwrap();
+    assert_eq!(remove().0, 0);
+
+    let segment = fs::File::open(old.path().join("t-0/00000000000000000000.log")).unwrap();
+    segment.set_modified(std::time::UNIX_EPOCH).unwrap();
+    assert!(remove().1.contains("since it was adopted"));
+}

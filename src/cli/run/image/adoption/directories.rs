@@ -1,5 +1,6 @@
 //! The log directories in a container's settings, and ketcd's folders in them.
 
+use std::collections::BTreeSet;
 use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
@@ -113,12 +114,14 @@ impl LogDirectories {
             .help("mount all volumes that Kafka had, and keep its log.dirs until they are adopted"))
     }
 
-    /// Returns a log directory of Kafka that the settings do not name. It may lie one level below a named
-    /// directory, or where wurstmeister's image has put it.
-    pub fn unnamed_of_kafka(&self) -> Option<PathBuf> {
+    /// Returns the log directories of Kafka that the settings do not name, as a value for `log.dirs`. They
+    /// may lie one level below the named directories, or where wurstmeister's image has put them.
+    pub fn unnamed_of_kafka(&self) -> Option<String> {
         let parents = self.iter().chain([Path::new(VOLUME_OF_WURSTMEISTER)]);
         let entries = parents.flat_map(|parent| read::directory(parent).unwrap_or_default());
-        entries.map(|(path, _)| path).find(|path| is_of_kafka(path))
+        let found: BTreeSet<PathBuf> =
+            entries.map(|(path, _)| path).filter(|path| is_of_kafka(path)).collect();
+        if found.is_empty() { None } else { Some(joined(found.into_iter())) }
     }
 
     /// Creates ketcd's folders for the user of this container. If the adoption created them, a container of

@@ -54,7 +54,6 @@ impl Request {
         match (self, state) {
             (Self::Adopt, State::Empty) => {
                 if let Some(found) = directories.unnamed_of_kafka() {
-                    let found = found.display();
                     return Err(refusal(format!(
                         "Kafka's data is in {found}, but log.dirs is {directories}"
                     ))
@@ -63,6 +62,14 @@ impl Request {
                 }
 
                 message!("{VARIABLE}: {directories} has no data of Apache Kafka, so the broker starts empty");
+                Ok(())
+            }
+            (Self::Adopt, State::OfKetcd) => {
+                if let Some(found) = directories.unnamed_of_kafka() {
+                    message!(
+                        "warning: Kafka's data in {found} is not adopted, because log.dirs is {directories}"
+                    );
+                }
                 Ok(())
             }
             (Self::Nothing, State::OfKafka) => {
