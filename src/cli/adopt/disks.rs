@@ -168,8 +168,8 @@ impl Transfer {
             return Some(Difference {
                 what: format!("{} belongs to root", self.new.display()),
                 why: format!(
-                    "only root could run ketcd on it. To run ketcd as Kafka's user, run this before the adoption: \
-                     chown {before} {}",
+                    "only root could run ketcd on it. To run ketcd as Kafka's user, run this before the \
+                     adoption: chown {before} {}",
                     self.new.display()
                 ),
             });

@@ -61,7 +61,11 @@ written. To serve the data with an etcd of your own: ketcd meta copy --data NEW 
 --cluster NAME")]
 pub struct AdoptArgs {
     /// Data directories of the stopped brokers; or the files that --part has written
-    #[arg(value_name = "DIR|FILE", value_delimiter = ',', required_unless_present_any = ["join", "remove_old", "check"])]
+    #[arg(
+        value_name = "DIR|FILE",
+        value_delimiter = ',',
+        required_unless_present_any = ["join", "remove_old", "check"]
+    )]
     directories: Vec<PathBuf>,
     /// The new data directory, which must be empty or not exist; for several brokers it gets a directory
     /// node-ID for each. For several disks, name one on each, separated by commas

@@ -70,7 +70,8 @@ fn check_old_unused(directory: &Path, is_first_start: bool) -> Outcome {
         );
         // The first start also minds topics and ACLs that Kafka may have got, because it is not too late to
         // adopt again.
-        match if is_first_start { old.was_used_again() } else { old.may_have_new_records() } {
+        let is_outdated = if is_first_start { old.was_used_again() } else { old.may_have_new_records() };
+        match is_outdated {
             Ok(true) if is_first_start => {
                 return Err(Error::new(ErrorKind::InvalidConfig, used)
                     .help(
