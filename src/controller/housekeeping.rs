@@ -116,6 +116,7 @@ mod tests {
             deleting: true,
             remaining: remaining.iter().copied().map(BrokerId).collect(),
             undo: None,
+            mirror: None,
         };
         image.topic_values.insert(id(), Arc::new(value));
         image

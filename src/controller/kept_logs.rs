@@ -86,6 +86,7 @@ mod tests {
             deleting: true,
             remaining: (1..=4).map(BrokerId).collect(),
             undo: Some(Box::new(undo)),
+            mirror: None,
         };
         (1..=4).filter(|id| is_needed_for(image, &topic, BrokerId(*id))).collect()
     }

@@ -324,6 +324,7 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
         deleting: false,
         remaining: Vec::new(),
         undo: None,
+        mirror: None,
     };
     backup.put(&Key::TopicById(topic.id), value);
     backup.put(&Key::TopicByName(topic.name.clone()), TopicNameValue { id: topic.id });

@@ -84,6 +84,7 @@ impl World {
             deleting: false,
             remaining: Vec::new(),
             undo: None,
+            mirror: None,
         });
         let txn = builders::create_topic(keys(), topic_id(), &value, &brokers, 0);
         let now = self.now;

@@ -14,6 +14,7 @@
 //! | [`memory`], [`quota`], [`throttle`] | limits of memory and of rates |
 //! | [`text`], [`words`] | untrusted text, numbers and lists in messages |
 //! | [`checksum`] | CRC-32C, and text files with a checksum |
+//! | [`mirror`] | the mark of a topic that is a copy of another cluster's topic |
 //! | [`mutation`] | switches with which tests disable the guard of a rule |
 //!
 //! Begin reading at [`ids`].
@@ -25,6 +26,7 @@ pub mod ids;
 pub mod location;
 pub mod maybe_future;
 pub mod memory;
+pub mod mirror;
 pub mod mutation;
 pub mod names;
 pub mod quota;

@@ -4,6 +4,7 @@
 
 pub mod acls;
 pub mod configs;
+pub mod mirrors;
 pub mod quotas;
 pub mod replicas;
 pub mod topics;

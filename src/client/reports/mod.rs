@@ -8,10 +8,10 @@
 //!   records;
 //! - the cluster: the nodes of all brokers, the offline brokers that may get replicas, deleted topics, and
 //!   the plans of a rebalance or a drain;
-//! - a topic: the state of its tiered partitions, and why a partition has its leader.
+//! - a topic: the state of its tiered partitions, whether it is a mirror, and why a partition has its leader.
 //!
-//! [`TIERS`] and [`WHY`] are entries of a topic, and the other reports are entries of a broker. [`DAMAGED`]
-//! is both. Only [`PROBLEMS`] is returned without being requested by name.
+//! [`TIERS`], [`MIRROR`] and [`WHY`] are entries of a topic, and the other reports are entries of a broker.
+//! [`DAMAGED`] is both. Only [`PROBLEMS`] is returned without being requested by name.
 //!
 //! The commands and the web UI read reports. Brokers read them from each other too, for example to elect
 //! leaders after a restore of etcd.
@@ -34,6 +34,7 @@ use std::fmt::Display;
 use std::marker::PhantomData;
 use std::ops::Range;
 
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, RestoreId, TopicId, TopicName};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};
@@ -119,6 +120,8 @@ pub const LOSSES: Report<Vec<LostRange>> = Report::new("ketcd.losses");
 pub const REMOVALS: Report<Vec<RemovalReport>> = Report::new("ketcd.removals.");
 /// The tiers of those partitions of a topic that the broker leads. Earlier versions lack this entry.
 pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
+/// The mark of a topic, or `None` if the topic is no mirror. Earlier versions lack this entry.
+pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
 /// Why a partition of a topic has its leader. The argument is its index.
 pub const WHY: Report<PartitionReport> = Report::new("ketcd.why.");
 

@@ -148,6 +148,7 @@ mod tests {
             deleting: false,
             remaining: Vec::new(),
             undo: None,
+            mirror: None,
         };
 
         let topic = "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap();

@@ -29,6 +29,7 @@ fn topic(deleting: bool) -> TopicValue {
         deleting,
         remaining: Vec::new(),
         undo: None,
+        mirror: None,
     }
 }
 

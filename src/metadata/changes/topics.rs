@@ -151,6 +151,7 @@ impl Metadata {
             deleting: true,
             remaining: holders,
             undo: None,
+            mirror: None,
         });
         let key = Key::TopicById(topic);
         self.change(key.clone(), move |now: &CurrentState<TopicValue>| match now.record {
@@ -241,6 +242,7 @@ impl NewTopic {
             deleting: false,
             remaining: Vec::new(),
             undo: None,
+            mirror: None,
         });
 
         let mut txn =

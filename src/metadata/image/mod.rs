@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::quota::{Quota, QuotaEntity};
 use ketcd_base::types::{BrokerEpoch, BrokerId, ControllerEpoch, Location, TopicId, TopicName};
@@ -220,6 +221,11 @@ impl ClusterImage {
     /// What a deleted topic needs to come back; `None` if it cannot, or is not deleted.
     pub fn undo(&self, topic: TopicId) -> Option<&UndeleteInfo> {
         self.topic_values.get(&topic)?.undo.as_deref()
+    }
+
+    /// The mark of a topic that is a mirror.
+    pub fn mirror(&self, topic: TopicId) -> Option<&MirrorMark> {
+        self.topic_values.get(&topic)?.mirror.as_deref()
     }
 
     /// The topics with these ids that exist; `None`: all topics.

@@ -181,6 +181,7 @@ pub(crate) mod tests {
             deleting: false,
             remaining: vec![],
             undo: None,
+            mirror: None,
         })
     }
 

@@ -97,6 +97,7 @@ impl Import<'_> {
             deleting: false,
             remaining: Vec::new(),
             undo: None,
+            mirror: None,
         };
         self.backup.put(&Key::TopicById(id), value);
         self.backup.put(&Key::TopicByName(name), TopicNameValue { id });

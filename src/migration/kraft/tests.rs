@@ -37,6 +37,7 @@ fn cluster() -> Backup {
         deleting: false,
         remaining: Vec::new(),
         undo: None,
+        mirror: None,
     };
     backup.put(&Key::TopicById(id), topic);
     backup.put(&Key::TopicByName(name.clone()), TopicNameValue { id });

@@ -7,6 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Location, Millis, Offset, PartitionEpoch, TopicId, TopicName,
@@ -304,6 +305,9 @@ pub struct TopicValue {
     /// While the deletion can be undone. `assignment` then has the last replicas.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Box<UndeleteInfo>>,
+    /// Set while the topic is a mirror.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<Arc<MirrorMark>>,
 }
 
 /// What is needed to undelete a topic, besides its logs.

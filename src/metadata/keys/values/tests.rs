@@ -33,6 +33,7 @@ fn topic() -> TopicValue {
         deleting: false,
         remaining: vec![BrokerId(2)],
         undo: None,
+        mirror: None,
     }
 }
 

@@ -1,0 +1,118 @@
+//! The requests for mirrors, which only ketcd understands. Each of them is one of Kafka's requests with an
+//! addition:
+//!
+//! | request | addition | effect |
+//! |---|---|---|
+//! | CreateTopics | the setting [`MARK_SETTING`] | creates a mirror |
+//! | DescribeConfigs | the topic's report [`MIRROR`] | returns the mark |
+//! | IncrementalAlterConfigs | the resource type [`RESOURCE_MIRROR`] | changes or removes the mark |
+//! | Produce | the tagged field [`COPY_TAG`] of a partition | appends batches at their own offsets |
+
+use std::collections::BTreeMap;
+
+use bytes::{BufMut as _, Bytes};
+use ketcd_base::types::TopicId;
+use ketcd_base::types::mirror::{MirrorChange, MirrorMark};
+use serde::{Deserialize, Serialize};
+
+use super::configs::{self, Resource};
+use super::{AdminError, text};
+use crate::messages::IncrementalAlterConfigsRequest;
+use crate::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
+use crate::reports::MIRROR;
+use crate::{BrokerConn, ClientError};
+
+/// The setting of a new topic whose value is its [`MirrorMark`] in JSON. It is not stored as a setting.
+pub const MARK_SETTING: &str = MIRROR.name;
+
+/// The resource type of a mirror's mark. The name of the resource is the name of the topic. Its only key is
+/// [`CHANGES_KEY`].
+pub const RESOURCE_MIRROR: i8 = 98;
+/// The key that is set to [`MarkChanges`] in JSON.
+pub const CHANGES_KEY: &str = "changes";
+
+/// The tag of the field of a partition in a Produce request that has a [`CopiedFrom`].
+///
+/// The records of such a partition are any number of batches, also none. The first batch must begin at the
+/// end of the mirror's log, and each later batch at the end of the batch before it. Otherwise the error is
+/// `OFFSET_OUT_OF_RANGE`. A topic that is no mirror of that source answers `POLICY_VIOLATION`. After a
+/// success, the response has the log start offset of the mirror.
+pub const COPY_TAG: i32 = 10_000;
+
+/// What a Produce request to a mirror says about the source's partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopiedFrom {
+    /// It must equal [`MirrorMark::source_topic_id`].
+    pub topic_id: Option<TopicId>,
+    /// The mirror raises its log start offset to this offset, but not beyond its high watermark.
+    pub log_start: i64,
+}
+
+impl CopiedFrom {
+    /// Returns the value of the tagged field: 16 bytes of the topic id or zeros, and 8 bytes of the offset.
+    pub fn encode(self) -> Bytes {
+        let mut field = Vec::with_capacity(24);
+        field.put_slice(self.topic_id.map(TopicId::uuid).unwrap_or_default().as_bytes());
+        field.put_i64(self.log_start);
+        field.into()
+    }
+}
+
+/// Changes of one mark, which are applied together.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MarkChanges {
+    /// The id of the mirror in this cluster. It keeps the changes from a later topic of the same name.
+    pub topic_id: TopicId,
+    pub changes: Vec<MirrorChange>,
+}
+
+/// The mark of a topic, `None` if the topic is no mirror, or the reason why the topic cannot be described.
+pub type DescribedMark = Result<Option<MirrorMark>, AdminError>;
+
+/// Returns the mark of each topic by its name. Apache Kafka and earlier versions of ketcd have no mirrors.
+pub async fn marks(
+    peer: &mut BrokerConn,
+    topics: impl IntoIterator<Item = String>,
+) -> Result<BTreeMap<String, DescribedMark>, AdminError> {
+    let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
+    let described = configs::describe_each(peer, &resources, Some(&[MIRROR.name])).await?;
+
+    let decode = |values: Vec<configs::ConfigValue>| {
+        let entry = values.into_iter().find(|value| value.key == MIRROR.name);
+        let Some(json) = entry.and_then(|entry| entry.value) else { return Ok(None) };
+        MIRROR.decode(&json).map_err(|error| {
+            let reason = format!("the mark of a mirror has an unknown format: {error}");
+            ClientError::Undecodable {
+                address: peer.address().into(),
+                api: "DescribeConfigs",
+                version: 0,
+                reason,
+            }
+            .into()
+        })
+    };
+    Ok(described.into_iter().map(|(topic, values)| (topic, values.and_then(decode))).collect())
+}
+
+/// Changes the mark of the mirror `topic`. The error is `POLICY_VIOLATION` if the topic is no mirror, unless
+/// the only change is the promotion, which can be repeated.
+pub async fn change_mark(
+    peer: &mut BrokerConn,
+    topic: &str,
+    changes: &MarkChanges,
+) -> Result<(), AdminError> {
+    // Only a map whose keys are neither strings nor numbers has no JSON.
+    let json = serde_json::to_string(changes).unwrap_or_default();
+    let value = AlterableConfig::default().with_name(text(CHANGES_KEY)).with_value(Some(text(&json)));
+    let resource = AlterConfigsResource::default()
+        .with_resource_type(RESOURCE_MIRROR)
+        .with_resource_name(text(topic))
+        .with_configs(vec![value]);
+
+    let response =
+        peer.call(&IncrementalAlterConfigsRequest::default().with_resources(vec![resource])).await?;
+    response.responses.iter().try_for_each(|result| {
+        let what = format_args!("the mark of mirror {topic:?} was not changed");
+        peer.check(what, result.error_code, &result.error_message)
+    })
+}
