@@ -7,8 +7,8 @@ use ketcd_base::types::InvalidTopicName;
 use ketcd_config::AlterError;
 use ketcd_controller::placement::PlacementError;
 use ketcd_log::{AppendError, ReadError, RecordRefusal};
-use ketcd_metadata::MetadataError;
 use ketcd_metadata::features::UpdateError;
+use ketcd_metadata::{MarkError, MetadataError};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_replication::{PartitionError, reassignment};
 
@@ -61,6 +61,7 @@ refusals! {
     of_reassignment: reassignment::ReassignmentError;
     of_alter: AlterError;
     of_feature_update: UpdateError;
+    of_mark: MarkError;
     of_topic_name: InvalidTopicName;
 }
 
@@ -184,6 +185,20 @@ const fn of_feature_update(error: &UpdateError) -> ErrorCode {
             ErrorCode::UnknownServerError => ErrorCode::FeatureUpdateFailed,
             code => code,
         },
+    }
+}
+
+/// The code for a mark that was not changed. POLICY_VIOLATION tells `ketcd mirror` that the topic was
+/// promoted, so no other error may have that code.
+const fn of_mark(error: &MarkError) -> ErrorCode {
+    match error {
+        MarkError::UnknownTopic { .. } => ErrorCode::UnknownTopicId,
+        MarkError::NoMirror(_) => ErrorCode::PolicyViolation,
+        MarkError::BeingRestored(_) => ErrorCode::LeaderNotAvailable,
+        MarkError::Invalid(_) | MarkError::Metadata(MetadataError::TooLarge { .. }) => {
+            ErrorCode::InvalidRequest
+        }
+        MarkError::Metadata(error) => of_metadata(error),
     }
 }
 

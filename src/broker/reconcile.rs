@@ -266,6 +266,14 @@ impl Reconciler {
         lost
     }
 
+    /// Whether a partition of `topic` was created before this process first registered.
+    fn is_older_than_process(&self, image: &ClusterImage, topic: &TopicImage, index: i32) -> bool {
+        // A mirror's value changes with its mark, so its revision does not show the age of its partitions.
+        let mirror = image.topic_values.get(&topic.id).filter(|value| value.mirror.is_some());
+        topic.mod_revision < self.began.get()
+            || mirror.is_some_and(|value| value.epoch_of(self.me.id, index) < self.began)
+    }
+
     /// Opens new partitions of the topic, keeps those already open, and applies roles.
     /// `None` if this broker holds none of its partitions. `is_retry`: some could not be opened before.
     fn open_topic(
@@ -294,7 +302,7 @@ impl Reconciler {
                     not_opened = true;
                     return None;
                 }
-                let is_older = source.mod_revision < self.began.get();
+                let is_older = self.is_older_than_process(image, source, index);
                 let existed = !state.adding.contains(&me.id)
                     && (is_older || self.in_offline_dir.contains(&(source.id, index)));
                 if existed && let Some(directory) = self.cx.log_dirs.in_offline_dir(&name) {

@@ -3,7 +3,8 @@
 //! return to their defaults. It is deprecated, but older tools still use it.
 //!
 //! - Operations: 0 set, 1 delete, 2 append, 3 subtract (the last two on lists).
-//! - Resources: 2 topic, 4 broker (empty name: all brokers), 8 this broker's loggers, 32 group.
+//! - Resources: 2 topic, 4 broker (empty name: all brokers), 8 this broker's loggers, 32 group; 98, only in
+//!   ketcd: the mark of a mirror ([`ketcd_client::admin::mirrors`]).
 
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -11,9 +12,11 @@ use kafka_protocol::messages::{
     incremental_alter_configs_request as incremental_request,
     incremental_alter_configs_response as incremental_response,
 };
+use ketcd_base::types::TopicName;
 use ketcd_broker::admin::configs::ConfigChange;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
+use ketcd_client::admin::mirrors::{CHANGES_KEY, RESOURCE_MIRROR};
 use ketcd_config::{AlterOp, Change};
 
 use super::broker_loggers;
@@ -38,6 +41,13 @@ macro_rules! altered {
                     let validate_only = $request.validate_only;
                     return broker_loggers::alter(&$context, &$access, &named.1, &change, validate_only);
                 }
+                if named.0 == RESOURCE_MIRROR {
+                    $access.topic(Operation::Alter, &named.1)?;
+                    check_once(&repeated, &named, "resource")?;
+                    let change = $change(resource)?;
+                    deadline.start_element()?;
+                    return change_mark(&$context, &named.1, &change, $request.validate_only).await;
+                }
 
                 let entity = config_entity(&$access, Operation::AlterConfigs, named.0, &named.1)?;
                 check_once(&repeated, &named, "resource")?;
@@ -52,6 +62,26 @@ macro_rules! altered {
         });
         results.await
     }};
+}
+
+/// Changes the mark of the mirror `topic`.
+async fn change_mark(
+    context: &RequestContext,
+    topic: &str,
+    change: &ConfigChange,
+    validate_only: bool,
+) -> Result<(), ApiError> {
+    let json = match change.keys.as_slice() {
+        [Change { name, op: AlterOp::Set, value: Some(json) }] if name == CHANGES_KEY && !change.replace => {
+            json
+        }
+        _ => {
+            return Err(ApiError::invalid(format!(
+                "the mark of a mirror is changed by an IncrementalAlterConfigs that sets only {CHANGES_KEY:?}"
+            )));
+        }
+    };
+    context.broker.admin.change_mark(TopicName::new(topic)?, json, validate_only, &context.who()).await
 }
 
 impl AsyncApi for AlterConfigsRequest {

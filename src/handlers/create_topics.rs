@@ -17,6 +17,7 @@ use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd_broker::admin::topics::{CreationMode, TopicSpec};
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
+use ketcd_client::admin::mirrors::MARK_SETTING;
 use ketcd_metadata::Metadata;
 use ketcd_protocol::error::ErrorCode;
 
@@ -129,6 +130,10 @@ fn check(access: &Access, topic: &CreatableTopic) -> Result<(), ApiError> {
     // Logs of a deleted topic can hold records that this client had no permission to read.
     if topic.configs.iter().any(|config| config.name.as_str() == TOPIC_ID_CONFIG) {
         access.cluster(Operation::Alter).map_err(|_| ErrorCode::TopicAuthorizationFailed)?;
+    }
+    if topic.configs.iter().any(|config| config.name.as_str() == MARK_SETTING) {
+        let why = "Authorization failed: creating a mirror needs Alter on the topic.";
+        access.topic(Operation::Alter, &topic.name).map_err(|code| ApiError::new(code, why))?;
     }
     Ok(())
 }

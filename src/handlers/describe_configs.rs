@@ -20,7 +20,7 @@ use ketcd_broker::controller::rebalance_preview;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::reports::why;
 use ketcd_broker::tiering;
-use ketcd_client::reports::{DAMAGED, DRAIN_PREVIEW, REBALANCE_PREVIEW, TIERS, WHY};
+use ketcd_client::reports::{DAMAGED, DRAIN_PREVIEW, MIRROR, REBALANCE_PREVIEW, TIERS, WHY};
 use ketcd_config::key::Kind;
 use ketcd_config::{ConfigRow, ConfigSource};
 use ketcd_metadata::image::ConfigEntity;
@@ -34,7 +34,7 @@ use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, handle
 use super::dispatch::long_list::LongList;
 use super::dispatch::reply::{CloseReason, Reply};
 use super::dispatch::reports::{self, BROKER_REPORTS, BrokerReport};
-use super::dispatch::wire::{RESOURCE_BROKER_LOGGER, config_entity, keep_first, text};
+use super::dispatch::wire::{RESOURCE_BROKER_LOGGER, RESOURCE_TOPIC, config_entity, keep_first, text};
 
 impl RawApi for DescribeConfigsRequest {
     const KEY: i16 = ApiKey::DescribeConfigs as i16;
@@ -99,7 +99,17 @@ async fn describe(
         wanted.map(|row| entry(row, request.include_synonyms, request.include_documentation)).collect();
     let reported = without_keys(context, access, resource).await?;
     entries.extend(reported.into_iter().map(|(name, value)| read_only(name, value)));
+    if resource.resource_type == RESOURCE_TOPIC && is_named(resource, MIRROR.name) {
+        entries.push(mark(context, &resource.resource_name)?);
+    }
     Ok(entries)
+}
+
+/// The entry with the mark of `topic`, which says whether the topic is a mirror.
+fn mark(context: &RequestContext, topic: &str) -> Result<DescribeConfigsResourceResult, ApiError> {
+    let image = context.broker.image();
+    let id = image.topic(topic).ok_or_else(|| not_found(topic))?.id;
+    Ok(read_only(MIRROR.name.to_owned(), MIRROR.encode(&image.mirror(id).cloned())))
 }
 
 /// The requested loggers of this broker, with their levels as values.

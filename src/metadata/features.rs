@@ -33,6 +33,9 @@ pub const SHARE_VERSION: &str = "share.version";
 /// The feature for tiered storage. Versions that do not know it would take the records in the bucket for
 /// deleted.
 pub const TIERED_VERSION: &str = "tiered.version";
+/// The feature for mirrors. Versions that do not know it would let producers write to a mirror, and would
+/// apply retention to it.
+pub const MIRROR_VERSION: &str = "mirror.version";
 
 /// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list
 /// them to each other (`ketcd.strays`), and a topic's value contains the first leader epoch of its
@@ -81,6 +84,13 @@ pub static FEATURES: &[Feature] = &[
         },
     },
     Feature {
+        name: MIRROR_VERSION,
+        supported: Levels { min: 0, max: 1 },
+        supported_before: Levels { min: 0, max: 0 },
+        level_before: 0,
+        objection: |image, level| if level < 1 { mirrors(image) } else { None },
+    },
+    Feature {
         name: SHARE_VERSION,
         supported: Levels { min: 0, max: DEAD_LETTERS },
         supported_before: Levels { min: 0, max: 0 },
@@ -109,7 +119,7 @@ pub static FEATURES: &[Feature] = &[
         level_before: 1,
         objection: |image, level| {
             if level < STRAY_LOGS {
-                adopted_logs(image).or_else(|| remote_records(image)).or_else(|| transactions(image))
+                [adopted_logs, remote_records, mirrors, transactions].iter().find_map(|find| find(image))
             } else {
                 None
             }
@@ -209,6 +219,18 @@ fn remote_records(image: &ClusterImage) -> Option<LevelConflict> {
             "The objects of topic {} are still being deleted from the bucket.",
             image.tiers_to_empty().next()?.0
         ),
+    };
+    Some(LevelConflict::Final(why))
+}
+
+/// Finds a mirror, or a deleted mirror that can come back.
+fn mirrors(image: &ClusterImage) -> Option<LevelConflict> {
+    let (topic, _) = image.mirrors().next()?;
+    let name = &topic.name;
+    let why = if topic.deleting {
+        format!("The deleted topic {name} is a mirror, and can still come back.")
+    } else {
+        format!("Topic {name} is a mirror, which earlier versions would let producers write to: promote it.")
     };
     Some(LevelConflict::Final(why))
 }
@@ -315,6 +337,22 @@ impl ClusterImage {
     /// Whether [`SHARE_VERSION`] is at [`DEAD_LETTERS`].
     pub fn has_dead_letters(&self) -> bool {
         find(SHARE_VERSION).is_some_and(|feature| self.level(feature) >= DEAD_LETTERS)
+    }
+
+    /// Fails unless the feature levels keep out all versions that would take a mirror for an ordinary topic.
+    pub fn check_mirrors(&self) -> Result<(), MetadataError> {
+        let what = "a mirror cannot be created";
+        // The first version checks no other feature.
+        self.check_level(STRAY_LOGS, what)?;
+        if find(MIRROR_VERSION).is_some_and(|feature| self.level(feature) > 0) {
+            return Ok(());
+        }
+
+        let why = format!(
+            "the cluster is at level 0 of {MIRROR_VERSION}: when all brokers run this version, raise it with \
+             `ketcd cluster features {MIRROR_VERSION}=1`"
+        );
+        Err(MetadataError::Invalid { what: what.to_owned(), why })
     }
 
     /// A broker of a version that does not know the feature.

@@ -120,6 +120,7 @@ pub mod txn;
 mod watch;
 
 pub use changes::audit::KEPT as AUDIT_ENTRIES_KEPT;
+pub use changes::mirrors::{MarkError, check_new_mark, mark_after};
 pub use changes::partitions::PartitionOutcome;
 #[cfg(any(test, feature = "testing"))]
 pub use changes::producer_ids::next_block as next_producer_ids;

@@ -1,7 +1,9 @@
 //! Creates a topic from stray logs: each partition is placed on the brokers that have a log of it.
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
 use ketcd_client::reports::StrayLog;
 use ketcd_log::Extent;
@@ -29,6 +31,8 @@ pub struct Adoption {
     pub configs: BTreeMap<String, String>,
     /// See [`NewTopic::replaces_revision`](ketcd_metadata::NewTopic::replaces_revision).
     pub replaces_revision: i64,
+    /// The mark of a deleted mirror.
+    pub mirror: Option<Arc<MirrorMark>>,
 }
 
 impl Admin {
@@ -133,7 +137,7 @@ fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption
     let newest = copies.values().flat_map(BTreeMap::values).map(|extent| extent.leader_epoch.get()).max();
     let assignment = copies.into_iter().map(|(partition, copies)| by_extent(partition, copies)).collect();
     let leader_epoch = LeaderEpoch(newest.unwrap_or(-1).saturating_add(1));
-    Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0 })
+    Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0, mirror: None })
 }
 
 /// Gives each partition without records as many replicas as the others have. A broker may keep no log of such

@@ -244,5 +244,6 @@ pub(crate) fn adoption(
         leader_epoch: LeaderEpoch(newest.get().saturating_add(1)),
         configs: undo.configs.clone(),
         replaces_revision: image.topics.get(&id).map_or(0, |topic| topic.mod_revision),
+        mirror: value.mirror.clone(),
     })
 }

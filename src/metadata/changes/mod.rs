@@ -12,6 +12,7 @@ pub(super) mod brokers;
 mod combined;
 pub(super) mod configs;
 pub(super) mod key_locks;
+pub(super) mod mirrors;
 mod new_partitions;
 pub(super) mod partitions;
 pub(super) mod producer_ids;

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
 use super::new_partitions::NewPartitions;
@@ -37,6 +38,8 @@ pub struct NewTopic {
     /// For a deleted topic that comes back: the `mod_revision` of its value, which must not have changed.
     /// Else 0.
     pub replaces_revision: i64,
+    /// The mark, if the topic is a mirror.
+    pub mirror: Option<Arc<MirrorMark>>,
 }
 
 /// A step in the deletion of a topic. All but the first two are idempotent.
@@ -227,6 +230,9 @@ impl NewTopic {
         if tiers::is_enabled(&self.configs) {
             now.image.check_tiering()?;
         }
+        if self.mirror.is_some() {
+            now.image.check_mirrors()?;
+        }
 
         let logs_exist = self.adopts_logs_from.is_some();
         let new = match NewPartitions::of(&now.image, 0, &self.assignment, logs_exist) {
@@ -242,7 +248,7 @@ impl NewTopic {
             deleting: false,
             remaining: Vec::new(),
             undo: None,
-            mirror: None,
+            mirror: self.mirror.clone(),
         });
 
         let mut txn =
@@ -252,7 +258,7 @@ impl NewTopic {
             let key = Key::Config(ConfigEntity::Topic(self.name.clone()));
             txn = txn.put(now.bytes(&key), configs.encode());
         }
-        if logs_exist || tiers::is_enabled(&self.configs) {
+        if logs_exist || tiers::is_enabled(&self.configs) || self.mirror.is_some() {
             // The feature level must not change before this is applied.
             txn = txn.when(Guard::ChangedBefore(now.bytes(&Key::Cluster), now.image.revision + 1));
         }

@@ -228,6 +228,12 @@ impl ClusterImage {
         self.topic_values.get(&topic)?.mirror.as_deref()
     }
 
+    /// All mirrors with their marks, including deleted mirrors that can come back.
+    pub fn mirrors(&self) -> impl Iterator<Item = (&TopicValue, &MirrorMark)> {
+        let kept = self.topic_values.values().filter(|topic| !topic.deleting || topic.undo.is_some());
+        kept.filter_map(|topic| Some((&**topic, topic.mirror.as_deref()?)))
+    }
+
     /// The topics with these ids that exist; `None`: all topics.
     pub fn topics_or_all<'t>(
         &self,

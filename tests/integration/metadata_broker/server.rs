@@ -163,5 +163,6 @@ pub fn new_topic(name: &str, partitions: usize) -> NewTopic {
         configs: Default::default(),
         adopts_logs_from: None,
         replaces_revision: 0,
+        mirror: None,
     }
 }

@@ -1,6 +1,7 @@
 //! Creates and extends topics: checks names, placement and configuration, makes one change in etcd, and waits
 //! until this broker has applied it.
 
+mod mirrors;
 pub(super) mod replica_limit;
 
 use std::collections::BTreeMap;
@@ -9,6 +10,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::{BrokerId, TopicId, TopicName, random, words};
+use ketcd_client::admin::mirrors::MARK_SETTING;
 use ketcd_config::validate_topic_configs;
 use ketcd_config::value::is_true;
 use ketcd_coordinator::group::OFFSETS_TOPIC;
@@ -108,7 +110,8 @@ impl Admin {
 
         let partitions = words::count(created.assignment.len(), "partition");
         let done = if created.replaces_revision > 0 { "brought back" } else { "created" };
-        let what = format!("{done} topic {} with {partitions}", created.name);
+        let kind = if created.mirror.is_some() { "mirror" } else { "topic" };
+        let what = format!("{done} {kind} {} with {partitions}", created.name);
         self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
         self.cx.wait_until_applied(revision, deadline.duration_since(Instant::now())).await?;
         Ok(created)
@@ -163,7 +166,13 @@ impl Admin {
         self.collisions.check(&image, &name)?;
 
         let mut requested = spec.configs.clone();
+        let mark = requested.remove(MARK_SETTING);
         let adopted = match requested.remove(TOPIC_ID_CONFIG) {
+            Some(_) if mark.is_some() => {
+                return Err(ApiError::invalid(format!(
+                    "existing logs cannot become a mirror: leave out {TOPIC_ID_CONFIG} or {MARK_SETTING}"
+                )));
+            }
             Some(_) if spec.places_partitions() => {
                 return Err(ApiError::invalid(format!(
                     "{TOPIC_ID_CONFIG} places the partitions where their logs are: leave out partitions, \
@@ -182,6 +191,11 @@ impl Admin {
             None => self.placed(&image, |image| self.assignment_of(image, spec)).await?,
         };
 
+        let mirror = match mark {
+            Some(json) => Some(mirrors::new_mark(&image, &name, &json, assignment.len())?),
+            None => adoption.as_ref().and_then(|adoption| adoption.mirror.clone()),
+        };
+
         let mut configs = adoption.as_ref().map(|adoption| adoption.configs.clone()).unwrap_or_default();
         configs.append(&mut requested);
         if let Some(id) = new_id {
@@ -194,7 +208,7 @@ impl Admin {
         let id = new_id.or_else(|| TopicId::new(random::uuid())).unwrap_or(TopicId::ZERO);
         let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
         let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
-        Ok(NewTopic { id, name, assignment, configs, adopts_logs_from, replaces_revision })
+        Ok(NewTopic { id, name, assignment, configs, adopts_logs_from, replaces_revision, mirror })
     }
 
     pub(super) fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {

@@ -13,7 +13,7 @@ use ketcd_base::types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Location, Millis, Offset, PartitionEpoch, TopicId, TopicName,
 };
 use ketcd_security::authorizer::AclEntry;
-use serde::{Deserialize, Serialize};
+use serde::{Deserialize, Deserializer, Serialize};
 use uuid::Uuid;
 
 use super::Position;
@@ -306,8 +306,14 @@ pub struct TopicValue {
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub undo: Option<Box<UndeleteInfo>>,
     /// Set while the topic is a mirror.
-    #[serde(default, skip_serializing_if = "Option::is_none")]
+    #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_mark")]
     pub mirror: Option<Arc<MirrorMark>>,
+}
+
+/// Reads a mark by way of a JSON value. serde buffers the fields of a record that has unknown fields, and
+/// cannot read the numeric keys of the mark's maps from that buffer.
+fn read_mark<'de, D: Deserializer<'de>>(field: D) -> Result<Option<Arc<MirrorMark>>, D::Error> {
+    serde_json::from_value(serde_json::Value::deserialize(field)?).map_err(serde::de::Error::custom)
 }
 
 /// What is needed to undelete a topic, besides its logs.

@@ -1,0 +1,142 @@
+//! Changes the mark of a mirror, which is part of the topic's value.
+
+use std::ops::Range;
+use std::sync::Arc;
+
+use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop};
+use ketcd_base::types::{TopicId, TopicName};
+
+use super::{CurrentState, Decision};
+use crate::error::MetadataError;
+use crate::handle::Metadata;
+use crate::keys::{Key, TopicValue};
+use crate::txn::GuardedTxn;
+
+/// The largest mark, as JSON. A topic's value must fit into one etcd transaction, also after the deletion of
+/// the topic has added to it.
+const MARK_BYTES_MAX: usize = 256 << 10;
+/// Kafka's cluster ids have 22 characters, but an operator can choose another id.
+const CLUSTER_ID_BYTES_MAX: usize = 255;
+
+/// Why a mark was not stored.
+#[derive(Debug, thiserror::Error)]
+pub enum MarkError {
+    #[error("there is no topic {name} with the id {id}")]
+    UnknownTopic { name: TopicName, id: TopicId },
+    #[error("topic {0} is not a mirror")]
+    NoMirror(TopicName),
+    #[error("the logs of topic {0} are being compared after a restore of etcd: see ketcd cluster health")]
+    BeingRestored(TopicName),
+    #[error("the mark of the mirror is not valid: {0}")]
+    Invalid(String),
+    #[error(transparent)]
+    Metadata(#[from] MetadataError),
+}
+
+impl Metadata {
+    /// Applies all `changes` to the mark of the topic that has this id and this name. It writes nothing if
+    /// the mark stays as it is. Returns the revision of the topic's value once this broker's image has it.
+    pub async fn change_mark(
+        &self,
+        id: TopicId,
+        name: TopicName,
+        changes: Vec<MirrorChange>,
+    ) -> Result<i64, MarkError> {
+        self.change(Key::TopicById(id), move |now| change_mark(id, &name, &changes, now)).await
+    }
+}
+
+fn change_mark(
+    id: TopicId,
+    name: &TopicName,
+    changes: &[MirrorChange],
+    now: &CurrentState<TopicValue>,
+) -> Result<Decision, MarkError> {
+    let record = now.record.clone().filter(|record| !record.value.deleting && record.value.name == *name);
+    let mut record = record.ok_or_else(|| MarkError::UnknownTopic { name: name.clone(), id })?;
+    let changed = mark_after(&record.value, changes)?;
+    if changed.as_ref() == record.value.mirror.as_deref() {
+        return Ok(Decision::Unchanged);
+    }
+
+    // A newer revision of the topic's value would make the ISRs of a backup look current (rule E13).
+    if let Some(topic) = now.image.topics.get(&id)
+        && topic.partitions.iter().any(|state| now.image.is_from_backup(topic, state))
+    {
+        return Err(MarkError::BeingRestored(name.clone()));
+    }
+
+    record.value.mirror = changed.map(Arc::new);
+    let txn = GuardedTxn::new(format!("change of mirror {name}"));
+    Ok(Decision::Write(txn.put(now.bytes(&Key::TopicById(id)), record.encode())))
+}
+
+/// Returns the mark that `topic` has after `changes`, or `None` if they promote it.
+pub fn mark_after(topic: &TopicValue, changes: &[MirrorChange]) -> Result<Option<MirrorMark>, MarkError> {
+    let Some(mark) = topic.mirror.as_deref() else {
+        let is_repeated_promotion = changes == [MirrorChange::Promoted];
+        return if is_repeated_promotion { Ok(None) } else { Err(MarkError::NoMirror(topic.name.clone())) };
+    };
+
+    let partitions = topic.assignment.len();
+    for change in changes {
+        match change {
+            MirrorChange::Lost { partition, offsets } => check_loss(*partition, offsets, partitions)?,
+            MirrorChange::Stopped { partition, stop } => check_stop(*partition, stop, partitions)?,
+            MirrorChange::Synced { .. } | MirrorChange::Resumed { .. } | MirrorChange::Promoted => {}
+        }
+    }
+
+    let changed = changes.iter().try_fold(mark.clone(), MirrorMark::changed);
+    changed.iter().try_for_each(check_size)?;
+    Ok(changed)
+}
+
+/// Checks the mark of a new topic with so many `partitions`.
+pub fn check_new_mark(mark: &MirrorMark, partitions: usize) -> Result<(), MarkError> {
+    if mark.source_cluster_id.len() > CLUSTER_ID_BYTES_MAX {
+        let why = format!("the id of the source's cluster is longer than {CLUSTER_ID_BYTES_MAX} bytes");
+        return Err(MarkError::Invalid(why));
+    }
+    if mark.first_offsets.iter().any(|offset| *offset < 0) {
+        return Err(MarkError::Invalid("a first offset is negative".to_owned()));
+    }
+
+    for (partition, ranges) in &mark.lost {
+        ranges.iter().try_for_each(|offsets| check_loss(*partition, offsets, partitions))?;
+    }
+    for (partition, stop) in &mark.stopped {
+        check_stop(*partition, stop, partitions)?;
+    }
+    check_size(mark)
+}
+
+fn check_loss(partition: i32, offsets: &Range<i64>, partitions: usize) -> Result<(), MarkError> {
+    if offsets.start < 0 || offsets.is_empty() {
+        return Err(MarkError::Invalid(format!("{offsets:?} is not a range of offsets")));
+    }
+    check_partition(partition, partitions)
+}
+
+fn check_stop(partition: i32, stop: &Stop, partitions: usize) -> Result<(), MarkError> {
+    // The source's offset may be -1, because one cause has no use for it.
+    if stop.mirror_end < 0 || stop.source_offset < -1 {
+        return Err(MarkError::Invalid(format!("partition {partition} is stopped at a negative offset")));
+    }
+    check_partition(partition, partitions)
+}
+
+fn check_partition(partition: i32, partitions: usize) -> Result<(), MarkError> {
+    if usize::try_from(partition).is_ok_and(|index| index < partitions) {
+        return Ok(());
+    }
+    Err(MarkError::Invalid(format!("the topic has no partition {partition}")))
+}
+
+fn check_size(mark: &MirrorMark) -> Result<(), MarkError> {
+    let bytes = serde_json::to_vec(mark).map_or(0, |json| json.len());
+    if bytes > MARK_BYTES_MAX {
+        return Err(MarkError::Invalid(format!("it has {bytes} bytes, and the limit is {MARK_BYTES_MAX}")));
+    }
+    Ok(())
+}
