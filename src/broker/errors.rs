@@ -106,6 +106,8 @@ pub fn of_append(error: &AppendError) -> ErrorCode {
         AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         AppendError::StaleLeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
         AppendError::NotContiguous { .. } => ErrorCode::CorruptMessage,
+        AppendError::ReadOnlyMirror { .. } | AppendError::NotMirror { .. } => ErrorCode::PolicyViolation,
+        AppendError::NotAtMirrorEnd { .. } => ErrorCode::OffsetOutOfRange,
         AppendError::Unusable(_) => ErrorCode::KafkaStorageError,
     }
 }

@@ -171,13 +171,16 @@ impl Reconciler {
             }
             let entity = ConfigEntity::Topic(topic.name.clone());
             let is_same = |entity| self.seen.has_same_config(image, &entity);
-            let config_changed =
-                defaults_changed || !is_same(entity) || !is_same(ConfigEntity::Tier(topic.id));
+            let mark_changed = self.seen.mirror(topic.id).is_some() != image.mirror(topic.id).is_some();
+            let config_changed = defaults_changed
+                || mark_changed
+                || !is_same(entity)
+                || !is_same(ConfigEntity::Tier(topic.id));
             if (before != Some(topic) || config_changed || all_changed)
                 && let Some(held) = self.cx.partitions.topic_by_id(topic.id)
             {
                 if config_changed {
-                    held.set_config(&self.cx.topic_config(image, &topic.name));
+                    held.set_config(&self.cx.log_config(image, topic));
                 }
                 self.apply(image, topic, &held, me);
             }
@@ -284,7 +287,7 @@ impl Reconciler {
         is_retry: bool,
     ) -> Option<Arc<Topic>> {
         let held = self.cx.partitions.topic_by_id(source.id);
-        let config = self.cx.topic_config(image, &source.name);
+        let config = self.cx.log_config(image, source);
         let mut partitions = Vec::with_capacity(source.partitions.len());
         let mut not_opened = false;
         for (index, state) in (0..).zip(&source.partitions) {
@@ -334,7 +337,11 @@ impl Reconciler {
                             self.missing_logs += 1;
                         } else {
                             self.cx.log_dirs.create_directory_of(partition.log());
-                            if losses.may_be_short(partition.id()) && !image.is_from_backup(source, state) {
+                            // A mirror gets its lost records again (rule M5).
+                            if losses.may_be_short(partition.id())
+                                && !config.is_mirror
+                                && !image.is_from_backup(source, state)
+                            {
                                 self.broker.replicas.compare_with_committed(&partition);
                             }
                         }

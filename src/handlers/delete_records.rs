@@ -95,6 +95,7 @@ async fn delete(
     partition.check_leader(None)?;
 
     let log = partition.log();
+    log.check_writable().map_err(PartitionError::from)?;
     if !log.config().cleanup_delete {
         let message = "records of a topic can be deleted only if its cleanup.policy has \"delete\"";
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));

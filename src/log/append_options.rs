@@ -16,6 +16,8 @@ pub enum Origin {
         /// transaction with the marker's epoch is a later transaction.
         has_new_epoch: bool,
     },
+    /// The source of a mirror. The append may have several batches, which keep their offsets.
+    Source,
 }
 
 /// The state of a log at the start of the check whether a batch is in an ongoing transaction (KIP-890,

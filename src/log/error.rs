@@ -4,7 +4,7 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use ketcd_base::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId};
+use ketcd_base::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId, TopicName};
 use ketcd_protocol::records::batch::BatchError;
 
 use super::segment::holes::Hole;
@@ -185,6 +185,24 @@ pub enum AppendError {
         expected: Offset,
         /// The batch's base offset.
         got: Offset,
+    },
+    /// The batch is not from the mirror's source. Kafka: `POLICY_VIOLATION`, which clients do not retry.
+    #[error(
+        "topic {topic} is a read-only mirror of a topic in another cluster; `ketcd mirror promote {topic}` \
+         makes it writable"
+    )]
+    ReadOnlyMirror { topic: TopicName },
+    /// Batches with their own offsets, for an ordinary topic. Kafka: `POLICY_VIOLATION`.
+    #[error("topic {topic} is not a mirror, so it takes no batches with their own offsets")]
+    NotMirror { topic: TopicName },
+    /// Batches of a mirror's source that do not continue the log. Kafka: `OFFSET_OUT_OF_RANGE`.
+    #[error("the mirror's log ends at offset {log_end}, and a batch begins at {got} instead of {expected}")]
+    NotAtMirrorEnd {
+        log_end: Offset,
+        /// The end of the log, or of the batch before the refused batch.
+        expected: Offset,
+        /// The batch's base offset.
+        got: i64,
     },
     /// The log cannot be used. Kafka: `KAFKA_STORAGE_ERROR`.
     #[error(transparent)]

@@ -126,6 +126,8 @@
 //! - **`LeaderStart`**: The leader has sent its log start offset in a response of the present epoch. A
 //!   follower with a full disk does not fetch, so it asks for that offset. A stale offset is lower, so less
 //!   is removed.
+//! - **`SourceStart`**: `ketcd mirror run` has sent the log start offset of a mirror's source, together with
+//!   the id of the source's topic (rule M4). A stale offset is lower, so less is removed.
 //! - **`FullFollower`**: A follower with a full disk empties its log, because no election needs its records.
 //!   Either the leader's local start and high watermark show that none of them is committed, or the partition
 //!   record names the replica in neither the ISR nor the ELR. The second case also needs an ELR or two

@@ -33,6 +33,10 @@ pub enum RemovalReason {
         epoch: LeaderEpoch,
         start: Offset,
     },
+    /// The leader of a mirror adopts the log start offset of its source (rule M4).
+    SourceStart {
+        start: Offset,
+    },
     /// A follower that cannot write empties its log: no election needs its records from the leader's `start`
     /// on.
     FullFollower {
@@ -108,6 +112,7 @@ impl RemovalReason {
             }
             Self::RetentionSize { size_bytes, retention_bytes } => size_bytes > retention_bytes,
             Self::LeaderStart { start: end, .. }
+            | Self::SourceStart { start: end }
             | Self::BeforeStart { start: end }
             | Self::Eviction { copied_end: end }
             | Self::Compaction { keys_end: end } => offsets.end <= end.get(),
@@ -131,6 +136,7 @@ impl RemovalReason {
             Self::RetentionSize { .. } => RemovalLabel::RetentionSize,
             Self::DeleteRecords { .. } => RemovalLabel::DeleteRecords,
             Self::LeaderStart { .. } | Self::FullFollower { .. } => RemovalLabel::LeaderStart,
+            Self::SourceStart { .. } => RemovalLabel::SourceStart,
             Self::Eviction { .. } => RemovalLabel::Eviction,
             Self::Compaction { .. } => RemovalLabel::Compaction,
             Self::Divergence { .. } => RemovalLabel::Divergence,
@@ -158,6 +164,9 @@ impl fmt::Display for RemovalReason {
             Self::DeleteRecords { who } => write!(f, "{who} has requested it"),
             Self::LeaderStart { epoch, start } => {
                 write!(f, "the leader's local log begins at {start} in epoch {epoch}")
+            }
+            Self::SourceStart { start } => {
+                write!(f, "the mirror's source has deleted its records before {start}")
             }
             Self::FullFollower { start } => {
                 write!(

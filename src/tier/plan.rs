@@ -109,7 +109,7 @@ impl Extent {
 impl Planner<'_> {
     /// The first offset that `retention.ms` and `retention.bytes` keep, in either tier.
     pub fn retained_from(self) -> Offset {
-        if !self.config.cleanup_delete {
+        if !self.config.has_retention() {
             return self.manifest.start;
         }
 

@@ -54,6 +54,7 @@ enumeration! {
         RetentionSize => "retention_size",
         DeleteRecords => "delete_records",
         LeaderStart => "leader_start",
+        SourceStart => "source_start",
         Eviction => "eviction",
         Compaction => "compaction",
         Divergence => "divergence",

@@ -165,6 +165,15 @@ impl BrokerContext {
         }
     }
 
+    /// The configuration of a topic's logs under `image`, which also says whether the topic is a mirror.
+    pub(crate) fn log_config(&self, image: &ClusterImage, topic: &TopicImage) -> Arc<TopicConfig> {
+        let config = self.topic_config(image, &topic.name);
+        if image.mirror(topic.id).is_none() {
+            return config;
+        }
+        Arc::new(TopicConfig { is_mirror: true, ..Arc::unwrap_or_clone(config) })
+    }
+
     /// Returns the settings that elections of a topic use under `image`.
     pub fn election_rules(&self, image: &ClusterImage, topic: &TopicImage) -> ElectionRules {
         let config = self.topic_config(image, &topic.name);

@@ -89,6 +89,9 @@ impl Transactions {
         from: &TransactionalProducer,
         options: AppendOptions,
     ) -> Result<AppendOptions, TransactionalAppendError> {
+        // A mirror gets no markers, so nothing would invalidate a guard that outlasts the promotion.
+        partition.log().check_writable().map_err(PartitionError::from)?;
+
         let guard = partition.log().verification_guard(from.producer, partition.role().epoch());
         let guard = guard.await.map_err(PartitionError::from)?;
 

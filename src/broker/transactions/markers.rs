@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ketcd_base::types::BrokerId;
+use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
 use ketcd_base::{debug, warn};
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_coordinator::group::OFFSETS_TOPIC;
@@ -18,7 +19,7 @@ use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
 use ketcd_protocol::records::marker::EndMarker;
-use ketcd_replication::Acks;
+use ketcd_replication::{Acks, Partition};
 
 use super::Transactions;
 use crate::errors::ApiError;
@@ -53,7 +54,8 @@ pub(crate) async fn write_all(transactions: Weak<Transactions>, task: WriteMarke
 
 impl Transactions {
     /// Writes the marker of a transaction to a partition that this broker leads, and waits until the replicas
-    /// have it.
+    /// have it. A mirror gets no marker (rule M1): it refuses to end a transaction of its source, and it has
+    /// no records of this cluster's transactions.
     pub async fn write_marker(&self, topic: &str, index: i32, end: EndTransaction) -> Result<(), ApiError> {
         if topic == OFFSETS_TOPIC {
             // The coordinator applies the offsets of the transaction (rule T8).
@@ -63,11 +65,25 @@ impl Transactions {
             };
         }
         let partition = self.cx.replica(topic, index)?;
+        if end.producer.id.get() < MIRRORED_PRODUCER_BIT && partition.log().config().is_mirror {
+            return self.confirm_mirror(&partition);
+        }
+
         let origin = Origin::Marker { has_new_epoch: end.has_new_epoch };
         let options = AppendOptions { origin, ..AppendOptions::default() };
         let batch = end.marker.batch(end.producer, self.cx.clock.latest_ms());
         let acks = Acks { all_within: Some(COMMIT_TIMEOUT), ..Acks::LEADER };
         partition.append_as_leader(batch, acks, options).await?;
+        Ok(())
+    }
+
+    /// Fails if another broker may lead the partition. That broker may know of a promotion, and may have
+    /// accepted records that need their marker.
+    fn confirm_mirror(&self, partition: &Partition) -> Result<(), ApiError> {
+        partition.check_leader(None)?;
+        if self.cx.may_be_deposed() {
+            return Err(ErrorCode::NotLeaderOrFollower.into());
+        }
         Ok(())
     }
 

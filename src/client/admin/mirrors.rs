@@ -10,9 +10,9 @@
 
 use std::collections::BTreeMap;
 
-use bytes::{BufMut as _, Bytes};
 use ketcd_base::types::TopicId;
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark};
+pub use ketcd_protocol::messages::produce::{COPY_TAG, CopiedFrom};
 use serde::{Deserialize, Serialize};
 
 use super::configs::{self, Resource};
@@ -30,33 +30,6 @@ pub const MARK_SETTING: &str = MIRROR.name;
 pub const RESOURCE_MIRROR: i8 = 98;
 /// The key that is set to [`MarkChanges`] in JSON.
 pub const CHANGES_KEY: &str = "changes";
-
-/// The tag of the field of a partition in a Produce request that has a [`CopiedFrom`].
-///
-/// The records of such a partition are any number of batches, also none. The first batch must begin at the
-/// end of the mirror's log, and each later batch at the end of the batch before it. Otherwise the error is
-/// `OFFSET_OUT_OF_RANGE`. A topic that is no mirror of that source answers `POLICY_VIOLATION`. After a
-/// success, the response has the log start offset of the mirror.
-pub const COPY_TAG: i32 = 10_000;
-
-/// What a Produce request to a mirror says about the source's partition.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub struct CopiedFrom {
-    /// It must equal [`MirrorMark::source_topic_id`].
-    pub topic_id: Option<TopicId>,
-    /// The mirror raises its log start offset to this offset, but not beyond its high watermark.
-    pub log_start: i64,
-}
-
-impl CopiedFrom {
-    /// Returns the value of the tagged field: 16 bytes of the topic id or zeros, and 8 bytes of the offset.
-    pub fn encode(self) -> Bytes {
-        let mut field = Vec::with_capacity(24);
-        field.put_slice(self.topic_id.map(TopicId::uuid).unwrap_or_default().as_bytes());
-        field.put_i64(self.log_start);
-        field.into()
-    }
-}
 
 /// Changes of one mark, which are applied together.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -133,6 +133,8 @@ keys! {
         /// synced to disk.
         flush_ack: bool = "ketcd.flush = none (string none|ack ketcd see=flush.messages,flush.ms)",
             |flush| flush.includes("ack");
+        /// Whether the topic is a mirror. No key sets this: the broker takes it from the topic's mark.
+        is_mirror: bool;
     }
 }
 
@@ -142,6 +144,12 @@ fn local_retention<T: From<Value>>(values: Values<'_>, name: &str) -> Option<T> 
 }
 
 impl TopicConfig {
+    /// Whether `retention.ms` and `retention.bytes` delete records. A mirror follows the log start offset of
+    /// its source instead (rule M4).
+    pub const fn has_retention(&self) -> bool {
+        self.cleanup_delete && !self.is_mirror
+    }
+
     /// Age at which a segment is rolled, in milliseconds: `segment.ms`, but on a compacted topic at most
     /// `max.compaction.lag.ms`, because the active segment is never cleaned (`LogConfig.maxSegmentMs`,
     /// KIP-354).

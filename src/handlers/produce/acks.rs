@@ -33,6 +33,10 @@ impl RequestedAcks {
         }
     }
 
+    pub const fn is_all(self) -> bool {
+        self.acks == ACKS_ALL
+    }
+
     #[inline]
     pub fn for_partition(self, cx: &BrokerContext, partition: &Partition) -> Acks {
         let acks = Acks {

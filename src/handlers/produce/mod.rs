@@ -1,12 +1,13 @@
 //! Produce (key 0), v3-13 supported, advertised from 0 (KAFKA-18659: otherwise librdkafka does not compress).
 //!
 //! - v8 record errors and messages, v10 current leader hints (KIP-951), v13 topic ids.
-//! - Exactly one v2 batch per partition.
+//! - Exactly one v2 batch per partition, except for the copies that a mirror gets ([`mirror`]).
 //! - v12+ a transactional batch adds its partition to the transaction (KIP-890).
 //! - acks=0 gets no response. If such an append fails, the connection is closed, as in Kafka: the client
 //!   cannot notice it otherwise.
 
 mod acks;
+mod mirror;
 mod response;
 
 use std::sync::Arc;
@@ -101,6 +102,7 @@ fn start_appends(context: &RequestContext, request: ProduceRequest) -> TopicAppe
     let validated = validate_request(&request, permissions.as_ref());
     let mut appender = Appender {
         context,
+        permissions: permissions.as_ref(),
         acks: RequestedAcks::of(&context.broker.cx, &request),
         transactional_id: request.transactional_id.as_ref().map(|id| id.as_str().into()),
         budget: ThreadBudget::default(),
@@ -160,6 +162,7 @@ fn authorize_topic(
 /// Hands the batches of one request to their partitions.
 struct Appender<'a> {
     context: &'a RequestContext,
+    permissions: Option<&'a Permissions>,
     acks: RequestedAcks,
     transactional_id: Option<TransactionalId>,
     budget: ThreadBudget,
@@ -177,7 +180,10 @@ impl Appender<'_> {
             let index = partition.index;
             let destination = Destination { name: &produced.name, id: produced.id, index };
             let batch = partition.records.map(ProducedBatch::from);
-            let sequenced = batch.as_ref().and_then(|batch| SequencedBatch::of(batch.header.as_ref().ok()?));
+            let sequenced = match (&batch, &partition.copied_from) {
+                (Some(ProducedBatch { header: Ok(header), .. }), None) => SequencedBatch::of(header),
+                _ => None,
+            };
 
             let outcome = match (denial, &topic) {
                 (Some(denial), _) => MaybeFuture::Ready(Err(error_response(denial))),
@@ -191,7 +197,12 @@ impl Appender<'_> {
                         is_caller_busy: self.budget.is_used_up(Clock::cpu_time_of_thread),
                         ..AppendOptions::default()
                     };
-                    self.append_to_partition(topic, index, batch, options)
+                    if let Some(source) = partition.copied_from {
+                        let records = batch.map(|batch| batch.bytes).unwrap_or_default();
+                        self.copy_to_partition(topic, index, records, *source, options)
+                    } else {
+                        self.append_to_partition(topic, index, batch, options)
+                    }
                 }
             };
 
@@ -252,6 +263,13 @@ impl Appender<'_> {
         }
     }
 
+    fn refuse_without_partition(&self, topic: &Topic, index: i32) -> MaybeFuture<AppendOutcome> {
+        match self.context.broker.cx.not_leader_error_by_id(topic.id, index) {
+            Some(error) => MaybeFuture::Ready(Err(partition_error_response(error))),
+            None => refuse(ErrorCode::UnknownTopicOrPartition, "this broker does not have the partition"),
+        }
+    }
+
     fn append_to_partition(
         &self,
         topic: &Topic,
@@ -260,10 +278,7 @@ impl Appender<'_> {
         options: AppendOptions,
     ) -> MaybeFuture<AppendOutcome> {
         let Some(partition) = topic.partition(index) else {
-            return match self.context.broker.cx.not_leader_error_by_id(topic.id, index) {
-                Some(error) => MaybeFuture::Ready(Err(partition_error_response(error))),
-                None => refuse(ErrorCode::UnknownTopicOrPartition, "this broker does not have the partition"),
-            };
+            return self.refuse_without_partition(topic, index);
         };
         let Some(batch) = batch.filter(|batch| !batch.bytes.is_empty()) else {
             return refuse(ErrorCode::InvalidRecord, "the request has no record batch for the partition");
@@ -333,17 +348,17 @@ fn outcome_of(appended: Appended, partition: &Partition) -> AppendOutcome {
         info.log_start_offset = partition.start_or_zero();
     }
     if !info.duplicate {
-        record_append_metrics(&info, partition);
+        let records = info.last_offset.distance_from(info.first_offset).unwrap_or(0) + 1;
+        count_produced(partition, records, info.size_bytes);
     }
     Ok(info)
 }
 
 #[inline]
-fn record_append_metrics(info: &AppendInfo, partition: &Partition) {
-    let records = info.last_offset.distance_from(info.first_offset).unwrap_or(0) + 1;
+fn count_produced(partition: &Partition, records: u64, size_bytes: usize) {
     metrics::count(Flow::ProducedRecords, records);
-    metrics::count(Flow::ProducedBytes, info.size_bytes as u64);
-    partition.traffic().produced(records, info.size_bytes);
+    metrics::count(Flow::ProducedBytes, size_bytes as u64);
+    partition.traffic().produced(records, size_bytes);
 }
 
 /// Waits for the outcomes of all partitions. It does so concurrently: a partition that is committed now may

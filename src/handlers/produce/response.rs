@@ -129,6 +129,9 @@ pub(super) fn partition_error_response(error: PartitionError) -> Box<PartitionRe
             };
             response.record_errors = records.iter().map(record_error).collect();
         }
+        PartitionError::Append(AppendError::NotAtMirrorEnd { log_end, .. }) => {
+            response.base_offset = log_end.get();
+        }
         _ => {}
     }
     response

@@ -155,8 +155,9 @@ fn info_of(log: &Log, is_disk_full: bool, next_horizon: Millis) -> Option<LogInf
 
 fn reset_checkpoint(log: &Log, info: &LogInfo, topic: &TopicConfig) -> Option<()> {
     let first_dirty = info.first_dirty();
-    // It is normal that retention deletes beyond the checkpoint.
-    if !topic.cleanup_delete || info.checkpoint > Some(info.log_end) {
+    // It is normal that retention, or the source of a mirror, deletes beyond the checkpoint.
+    let has_deletions = topic.cleanup_delete || topic.is_mirror;
+    if !has_deletions || info.checkpoint > Some(info.log_end) {
         warn!(
             partition = %log.partition(), checkpoint = info.checkpoint, first_dirty,
             "cleaner checkpoint is outside the log and is reset"

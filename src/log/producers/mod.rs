@@ -172,7 +172,7 @@ impl Producers {
                 let marker = marker.ok_or(AppendError::InvalidRecord { reason: "a marker is malformed" })?;
                 self.check_marker(header, marker, has_new_epoch).map(|()| None)
             }
-            Origin::Client | Origin::Coordinator => Ok(None),
+            Origin::Client | Origin::Coordinator | Origin::Source => Ok(None),
         }
     }
 

@@ -1,14 +1,17 @@
 //! Produce, v3-13. The records of a request are slices of its frame.
 
-use bytes::Bytes;
+use bytes::{BufMut as _, Bytes};
 use kafka_protocol::protocol::StrBytes;
+use ketcd_base::types::TopicId;
 use smallvec::SmallVec;
 use uuid::Uuid;
 
 pub use super::leader_hints::{CurrentLeader, NodeEndpoint};
-use crate::codec::message::{self, message};
+use crate::codec::fields::Kind;
+use crate::codec::message::{self, Wire, message};
 pub use crate::codec::reader::DecodeError;
-use crate::codec::writer::Chunks;
+use crate::codec::reader::Reader;
+use crate::codec::writer::{Chunks, Writer};
 use crate::error::ErrorCode;
 
 pub const PRODUCE_KEY: i16 = 0;
@@ -35,6 +38,8 @@ message! {
         pub index: i32,
         /// Record batches.
         pub records: Option<Bytes>,
+        /// Set if the batches come from the source of a mirror. Only ketcd has this field: see [`COPY_TAG`].
+        pub copied_from: Option<Box<CopiedFrom>> [9+, tag 10_000],
     }
 
     /// A whole response.
@@ -73,6 +78,52 @@ message! {
         pub batch_index: i32,
         /// The reason.
         pub message: Option<StrBytes>,
+    }
+}
+
+/// The tag of the field of a partition in a Produce request that has a [`CopiedFrom`].
+///
+/// The records of such a partition are any number of batches, also none. The first batch must begin at the
+/// end of the mirror's log, and each later batch at the end of the batch before it. Otherwise the error is
+/// `OFFSET_OUT_OF_RANGE`, and the response's base offset is the end of the log. A topic that is no mirror of
+/// that source answers `POLICY_VIOLATION`. After a success, the response has the log start offset of the
+/// mirror. A tiered mirror raises that offset only in its next round of tiering.
+pub const COPY_TAG: i32 = 10_000;
+
+/// What a Produce request to a mirror says about the source's partition.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct CopiedFrom {
+    /// It must equal the id of the source's topic in the mirror's mark.
+    pub topic_id: Option<TopicId>,
+    /// The mirror raises its log start offset to this offset, but not beyond its high watermark.
+    pub log_start: i64,
+}
+
+impl CopiedFrom {
+    /// Returns the value of the tagged field: 16 bytes of the topic id or zeros, and 8 bytes of the offset.
+    pub fn encode(self) -> Bytes {
+        let mut field = Vec::with_capacity(24);
+        field.put_slice(self.topic_id.map(TopicId::uuid).unwrap_or_default().as_bytes());
+        field.put_i64(self.log_start);
+        field.into()
+    }
+}
+
+/// The value of a tagged field, so it needs no marker for null. The box keeps ordinary partitions small.
+impl Wire for Option<Box<CopiedFrom>> {
+    const KIND: Kind = Kind::Fixed(24);
+
+    fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<Self, DecodeError> {
+        let topic_id = TopicId::new(Uuid::read(reader, field)?);
+        let log_start = i64::read(reader, field)?;
+        Ok(Some(Box::new(CopiedFrom { topic_id, log_start })))
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        if let Some(source) = self {
+            source.topic_id.unwrap_or(TopicId::ZERO).write(writer);
+            source.log_start.write(writer);
+        }
     }
 }
 

@@ -127,7 +127,8 @@ impl Partition {
         })?;
 
         self.note_recovered(backup.end());
-        if backup.end() < log.end {
+        // A mirror gets the later records from its source again (rule M5).
+        if backup.end() < log.end && !self.log.config().is_mirror {
             self.while_starting(&start, |epoch| self.log.skip_to(log.end, epoch)).await?;
         }
         Ok(())

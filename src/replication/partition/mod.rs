@@ -17,6 +17,7 @@
 //! | `leading.rs`, `following.rs`, `reading.rs` | the work of a leader and of a follower; consumers' reads |
 //! | `offline.rs`, `full.rs`, `losses.rs` | replicas with a failed disk, a full disk or lost records |
 //! | `tiered.rs`, `backup.rs` | partitions that have records in the bucket of tiered storage |
+//! | `mirror.rs` | the log start offset of a mirror |
 
 mod backup;
 mod error;
@@ -25,6 +26,7 @@ mod full;
 mod invariants;
 mod leading;
 mod losses;
+mod mirror;
 mod offline;
 mod producer_queue;
 mod reading;

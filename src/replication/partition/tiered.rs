@@ -227,8 +227,10 @@ impl Partition {
         let Some(manifest) = claimed else { return Ok(()) };
 
         // A single replica covers lost offsets with empty batches, which must not hide the bucket's records.
-        let records_end = self.log.end_of_records().await?;
+        // The empty batches of a mirror are gaps of its source (rule M5).
         let log_end = self.log.log_end_offset();
+        let records_end =
+            if self.log.config().is_mirror { log_end } else { self.log.end_of_records().await? };
         let comparison = leader.compare_with_bucket(&manifest, records_end).await?;
         let at = manifest.end;
         if comparison == Comparison::Continues && (records_end == log_end || records_end > at) {

@@ -66,6 +66,8 @@ pub struct TierLeader {
     manifest: ArcSwapOption<Manifest>,
     /// The end of the manifest that this leader has last committed.
     confirmed_end: Mutex<Option<Offset>>,
+    /// The log start offset of a mirror's source. It is 0 for other topics.
+    source_start: Mutex<Offset>,
     status: Mutex<Status>,
     ahead: Mutex<ReadAhead>,
     changed: Arc<Notify>,
@@ -138,6 +140,7 @@ impl TierLeader {
             fence: Fence::new(prefix.clone(), term, Limits::default()).into(),
             manifest: ArcSwapOption::empty(),
             confirmed_end: Mutex::default(),
+            source_start: Mutex::default(),
             status: Mutex::default(),
             ahead: Mutex::default(),
             changed: Arc::clone(&changed),
@@ -277,6 +280,13 @@ impl TierLeader {
             Ok(())
         };
         self.storage.run(delete).await
+    }
+
+    /// Notes the log start offset of a mirror's source, which must not be above the high watermark. The next
+    /// round gives up the earlier records.
+    pub fn note_source_start(&self, start: Offset) {
+        let mut known = self.source_start.lock();
+        *known = start.max(*known);
     }
 
     /// Gives up the records before `start`, in both tiers.

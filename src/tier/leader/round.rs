@@ -168,6 +168,7 @@ impl Rounds<'_> {
         {
             self.trim_expired().await?;
         }
+        leader.trim_before_source_start().await?;
 
         leader.remove_expired().await;
         Ok(())
@@ -345,6 +346,17 @@ impl TierLeader {
     /// Whether the record at `offset` may be older than this leadership.
     fn is_inherited(&self, offset: Offset) -> bool {
         self.end_at_election.is_none_or(|end| offset < end)
+    }
+
+    /// Gives up the records that a mirror's source has deleted (rule M4).
+    async fn trim_before_source_start(&self) -> TierResult {
+        let mut fence = self.fence.lock().await;
+        let start = *self.source_start.lock();
+        if start > fence.wanted().start {
+            self.trim(&mut fence, start, RemovalReason::SourceStart { start })?;
+            self.publish(fence.wanted());
+        }
+        Ok(())
     }
 
     /// Removes the records before the manifest's start from the log, as far as the bucket or the metadata

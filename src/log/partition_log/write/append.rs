@@ -38,6 +38,8 @@ impl Log {
     /// timestamp, the attributes and the CRC are rewritten too. If `compression.type` differs from the
     /// batch's codec, the records are compressed again.
     ///
+    /// A mirror takes only appends with [`Origin::Source`], which `mirror_append.rs` describes (rule M1).
+    ///
     /// Appends take effect in the order of the calls, even if they complete in another order. The result is
     /// ready immediately, except in these cases:
     ///
@@ -75,6 +77,9 @@ impl Log {
             Ok(log_dir) => log_dir,
             Err(error) => return MaybeFuture::Ready(Err(error.into())),
         };
+        if matches!(options.origin, Origin::Source) {
+            return self.append_from_source(batch.bytes, leader_epoch, options, lock);
+        }
         let header = match validate::read_header(&batch) {
             Ok(header) => header,
             Err(error) => return MaybeFuture::Ready(Err(error)),
@@ -82,6 +87,10 @@ impl Log {
 
         let records = batch.bytes;
         let config = self.config_ref();
+        if config.is_mirror {
+            return MaybeFuture::Ready(Err(self.read_only()));
+        }
+
         let time = validate::BrokerTime::read(&log_dir.clock, &config);
         let now = time.agreed;
         let mut batch = match validate::check_if_cheap(&records, header, &config, options, time) {

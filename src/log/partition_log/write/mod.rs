@@ -6,6 +6,7 @@
 pub(crate) mod append;
 pub(crate) mod clean_copy;
 mod follower_append;
+mod mirror_append;
 mod points;
 mod retention;
 pub(crate) mod set_aside;

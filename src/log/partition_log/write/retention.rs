@@ -402,5 +402,5 @@ impl Log {
 /// Whether the log itself deletes segments by age and size. A tiered log does not, because its leader applies
 /// the retention to both tiers.
 const fn applies_retention(config: &TopicConfig) -> bool {
-    config.cleanup_delete && !config.remote_storage_enable
+    config.has_retention() && !config.remote_storage_enable
 }

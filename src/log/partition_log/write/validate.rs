@@ -225,7 +225,7 @@ fn with_plain<T>(
 
 /// Refuses a batch that is too large. `max.message.bytes` applies only to clients. A coordinator's batch must
 /// not be split, so only the segment size limits it.
-fn check_size(size_bytes: usize, config: &TopicConfig, origin: Origin) -> Result<(), AppendError> {
+pub(super) fn check_size(size_bytes: usize, config: &TopicConfig, origin: Origin) -> Result<(), AppendError> {
     let over = |max_bytes: u32| u32::try_from(size_bytes).map_or(true, |size| size > max_bytes);
     if origin == Origin::Client && over(config.max_message_bytes) {
         return Err(AppendError::TooLarge { size_bytes, max_bytes: config.max_message_bytes });

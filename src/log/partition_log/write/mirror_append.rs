@@ -1,0 +1,186 @@
+//! Appends the batches that the leader of a mirror gets from the mirror's source (rules M1 to M3).
+//!
+//! These batches already have their offsets, and only their leader epoch changes. For example, the log ends
+//! at offset 10, and the source has compacted the offsets from 10 to 19 away. The request then has an empty
+//! batch for these offsets, followed by the source's batch at offset 20. If the same request arrives again,
+//! it does not begin at the log's end, and nothing is appended.
+
+use std::sync::Arc;
+
+use bytes::{Buf as _, Bytes};
+use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis};
+use ketcd_config::TopicConfig;
+use ketcd_protocol::records::batch::{self, BATCH_HEADER_BYTES, BatchHeader};
+
+use super::append::AppendResult;
+use super::validate::check_size;
+use crate::append_options::{AppendOptions, Origin};
+use crate::error::AppendError;
+use crate::format::offset;
+use crate::partition_log::Log;
+use crate::partition_log::writer::{AppendInfo, Writer};
+use crate::partition_log::writer_queue::WriterState;
+
+/// A storage thread checks and writes more bytes than this, because they may be thousands of batches.
+const QUICK_BYTES_MAX: usize = 256 << 10;
+
+impl Log {
+    /// Fails with [`AppendError::ReadOnlyMirror`] if this log takes only the batches of a mirror's source.
+    pub fn check_writable(&self) -> Result<(), AppendError> {
+        if self.config_ref().is_mirror { Err(self.read_only()) } else { Ok(()) }
+    }
+
+    #[cold]
+    pub(super) fn read_only(&self) -> AppendError {
+        AppendError::ReadOnlyMirror { topic: self.partition().topic.clone() }
+    }
+
+    /// Appends one or more batches of the source as the leader of `epoch`, and drops the caller's `lock` as
+    /// soon as they have their place in the order of appends. If any batch is refused, none is appended. If
+    /// the disk fails, the first batches may stay in the log.
+    pub(super) fn append_from_source(
+        self: &Arc<Self>,
+        records: Bytes,
+        epoch: LeaderEpoch,
+        options: AppendOptions,
+        lock: impl Sized,
+    ) -> MaybeFuture<AppendResult> {
+        let config = self.config_ref();
+        let is_quick = records.len() <= QUICK_BYTES_MAX && !options.is_caller_busy;
+        let mut copy = SourceBatches { rest: records, epoch, now: self.log_dir().clock.latest_ms() };
+
+        let guard = if is_quick { self.try_take_writer() } else { None };
+        let Some(mut guard) = guard else {
+            return self.sync_if_required(self.submit(move |log, state| copy.append(log, state)), &config);
+        };
+        drop(lock);
+
+        let begun = guard.with(|writer| {
+            let info = copy.admit(self, writer)?;
+            copy.write_while_room(self, writer, &config).map(|()| info)
+        });
+        let appended = match begun {
+            Some(Ok(info)) if copy.rest.is_empty() => {
+                self.release_and_extend(guard, &config);
+                MaybeFuture::Ready(Ok(info))
+            }
+            Some(Ok(info)) => {
+                guard.continue_with(move |log, state| copy.write_all(log, state).map(|()| info))
+            }
+            Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
+            None => guard.continue_with(move |log, state| copy.append(log, state)),
+        };
+        self.sync_if_required(appended, &config)
+    }
+}
+
+/// The batches of one request that are not written yet.
+struct SourceBatches {
+    rest: Bytes,
+    epoch: LeaderEpoch,
+    now: Millis,
+}
+
+impl SourceBatches {
+    /// Checks and writes all batches. May wait for the disk.
+    fn append(self, log: &Arc<Log>, state: &mut WriterState) -> AppendResult {
+        let info = self.admit(log, log.writer(state)?)?;
+        self.write_all(log, state).map(|()| info)
+    }
+
+    /// Checks all batches, and returns where they will be in the log.
+    fn admit(&self, log: &Log, writer: &Writer) -> AppendResult {
+        // The writer is held, so no batch of the source can follow the first append after the promotion.
+        let config = log.config_ref();
+        if !config.is_mirror {
+            return Err(AppendError::NotMirror { topic: log.partition().topic.clone() });
+        }
+        if let Some(latest) = log.latest_epoch().filter(|latest| self.epoch < *latest) {
+            return Err(AppendError::StaleLeaderEpoch { latest, got: self.epoch });
+        }
+
+        let log_end = offset(writer.end.offset);
+        let mut next = log_end;
+        for item in batch::split(&self.rest) {
+            let (header, bytes) = item.map_err(AppendError::Corrupt)?;
+            if header.base_offset != next.get() {
+                return Err(AppendError::NotAtMirrorEnd { log_end, expected: next, got: header.base_offset });
+            }
+            check_batch(&header, &bytes, &config)?;
+            next = offset(header.next_offset());
+        }
+        if next == log_end {
+            return Err(AppendError::InvalidRecord { reason: "there is no batch to append" });
+        }
+
+        Ok(AppendInfo {
+            first_offset: log_end,
+            last_offset: offset(next.get() - 1),
+            log_append_time_ms: None,
+            log_start_offset: log.log_start_offset(),
+            size_bytes: self.rest.len(),
+            duplicate: false,
+        })
+    }
+
+    /// Writes batches for as long as that needs no wait for the disk.
+    fn write_while_room(
+        &mut self,
+        log: &Arc<Log>,
+        writer: &mut Writer,
+        config: &TopicConfig,
+    ) -> Result<(), AppendError> {
+        while let Some(header) = self.next_header()
+            && writer.has_room(&header, header.size_bytes(), self.now, config)
+        {
+            self.write_next(log, writer, &header, config)?;
+        }
+        Ok(())
+    }
+
+    /// Writes the remaining batches. May wait for the disk.
+    fn write_all(mut self, log: &Arc<Log>, state: &mut WriterState) -> Result<(), AppendError> {
+        let config = log.config();
+        let writer = log.writer(state)?;
+        while let Some(header) = self.next_header() {
+            writer.make_room(log, &header, header.size_bytes(), self.now, &config)?;
+            self.write_next(log, writer, &header, &config)?;
+        }
+
+        if config.flush_ack {
+            // The client may be gone, and then nothing polls the result that would start the sync.
+            drop(log.flush());
+        }
+        Ok(())
+    }
+
+    /// Returns the header that the next batch gets in the log, or `None` after the last batch.
+    fn next_header(&self) -> Option<BatchHeader> {
+        let header = BatchHeader::parse(&self.rest).ok()?;
+        Some(BatchHeader { partition_leader_epoch: self.epoch.get(), ..header })
+    }
+
+    fn write_next(
+        &mut self,
+        log: &Arc<Log>,
+        writer: &mut Writer,
+        header: &BatchHeader,
+        config: &TopicConfig,
+    ) -> Result<(), AppendError> {
+        let body = self.rest.get(BATCH_HEADER_BYTES..header.size_bytes()).unwrap_or_default();
+        writer.write(log, header, &header.to_bytes(), body, config)?;
+        self.rest.advance(header.size_bytes());
+        Ok(())
+    }
+}
+
+fn check_batch(header: &BatchHeader, bytes: &[u8], config: &TopicConfig) -> Result<(), AppendError> {
+    header.verify_crc(bytes).map_err(AppendError::Corrupt)?;
+    if header.producer_id != -1 && header.producer_id < MIRRORED_PRODUCER_BIT {
+        return Err(AppendError::InvalidRecord {
+            reason: "the producer id of a copied batch must have bit 62",
+        });
+    }
+    check_size(bytes.len(), config, Origin::Source)
+}
