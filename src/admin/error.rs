@@ -109,6 +109,18 @@ impl Error {
         built.remedies.extend(error.and_then(remedy_of).map(str::to_owned));
         built
     }
+
+    /// Adapts the help to an error `code` in the response to a Produce request for `topic`. There,
+    /// POLICY_VIOLATION means only that the topic is a mirror.
+    pub fn of_produce(mut self, topic: &str, code: i16) -> Self {
+        if code == ErrorCode::PolicyViolation.code() {
+            self.remedies = vec![format!(
+                "write to the topic in the source cluster, or end the mirroring: ketcd mirror promote {topic} \
+                 --from SOURCE"
+            )];
+        }
+        self
+    }
 }
 
 /// Fails with `what` if a response has an error code.

@@ -314,7 +314,8 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
     for (index, state) in adopted.states {
         backup.put(&Key::Partition(topic.id, index), PartitionImage { leader_epoch, ..state });
     }
-    let created_ms = image.topic_values.get(&topic.id).map_or(backup.taken_ms, |value| value.created_ms);
+    let earlier = image.topic_values.get(&topic.id);
+    let created_ms = earlier.map_or(backup.taken_ms, |value| value.created_ms);
     let value = TopicValue {
         name: topic.name.clone(),
         created_ms,
@@ -324,7 +325,7 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
         deleting: false,
         remaining: Vec::new(),
         undo: None,
-        mirror: None,
+        mirror: earlier.and_then(|value| value.mirror.clone()),
     };
     backup.put(&Key::TopicById(topic.id), value);
     backup.put(&Key::TopicByName(topic.name.clone()), TopicNameValue { id: topic.id });

@@ -11,7 +11,7 @@ use ketcd_client::admin::configs::{self, ConfigValue, Resource};
 use ketcd_client::admin::quotas::Quotas;
 use ketcd_client::admin::replicas::{Candidate, MIN_IN_SYNC};
 use ketcd_client::admin::users::Users;
-use ketcd_client::admin::{AdminError, acls, quotas, topics, users};
+use ketcd_client::admin::{AdminError, acls, mirrors, quotas, topics, users};
 use ketcd_client::messages::MetadataRequest;
 use ketcd_config::{ConfigSource, value};
 use ketcd_protocol::error::ErrorCode;
@@ -65,6 +65,8 @@ impl Defaults {
 pub struct CurrentTopic {
     pub id: TopicId,
     pub is_internal: bool,
+    /// It is read only for an export.
+    pub is_mirror: bool,
     /// By partition, without those that a move removes.
     pub replicas: BTreeMap<i32, Vec<i32>>,
     /// Its own values.
@@ -91,6 +93,9 @@ impl Current {
                 let Some(topic) = present.topics.get_mut(&name) else { continue };
                 topic.min_in_sync = configs::number(&values, MIN_IN_SYNC);
                 topic.configs = own_values(&Resource::Topic(name), ConfigSource::Topic, values);
+            }
+            if wanted.is_none() {
+                present.note_mirrors(peer).await?;
             }
             // What a user has beyond its document is worth a note, but not a failure.
             let has_users =
@@ -120,6 +125,16 @@ impl Current {
             }
             Ok(present)
         })
+    }
+
+    async fn note_mirrors(&mut self, peer: &mut BrokerConn) -> Result<(), AdminError> {
+        let names: Vec<String> = self.topics.keys().cloned().collect();
+        for (name, mark) in mirrors::marks(peer, names).await? {
+            if let Some(topic) = self.topics.get_mut(&name) {
+                topic.is_mirror = mark?.is_some();
+            }
+        }
+        Ok(())
     }
 
     /// Only the brokers, and the topics without their configuration.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::quota::{Quota, QuotaEntity, QuotaName};
 use ketcd_client::admin::configs::Resource;
+use ketcd_client::admin::mirrors::MARK_SETTING;
 use ketcd_client::admin::quotas::Quotas;
 use ketcd_config::key::Update;
 use ketcd_config::registry::{BROKER_KEYS, TOPIC_KEYS};
@@ -171,6 +172,11 @@ fn configs(of: &Resource, config: BTreeMap<String, Value>) -> Result<Configs, St
     let checked = config.into_iter().map(|(name, value)| {
         let text = text_of(&value)
             .ok_or_else(|| format!("spec.config: {name} needs a string, a number or a list"))?;
+        if name == MARK_SETTING {
+            return Err(format!(
+                "spec.config: {name} is not a setting: only ketcd mirror run creates mirrors"
+            ));
+        }
         let Some(key) = known.get(&name) else {
             return match known.misspelt(&name) {
                 Some(meant) => Err(format!("spec.config: {name} is not a key: did you mean {meant}?")),

@@ -17,7 +17,8 @@ use super::{Configs, some_of};
 /// The text of one file. Applied to the same cluster, it changes nothing.
 pub fn export(mut present: Current) -> Result<String, String> {
     let mut texts = Vec::new();
-    for (name, topic) in present.topics.iter().filter(|(_, topic)| !topic.is_internal) {
+    // A mirror's partitions and settings follow its source, and a file would create it as an ordinary topic.
+    for (name, topic) in present.topics.iter().filter(|(_, topic)| !topic.is_internal && !topic.is_mirror) {
         let object = object_name(name);
         let spec = TopicSpec { topic_name: (object != *name).then(|| name.clone()), ..topic_spec(topic) };
         texts.push(documents::write(TOPIC, &object, spec)?);
@@ -58,6 +59,7 @@ pub fn left_out(present: &Current) -> Vec<String> {
     let found = [
         ("the passwords of", present.users.keys().collect()),
         ("the internal topics", topics(|topic| topic.is_internal)),
+        ("the mirrors", topics(|topic| topic.is_mirror)),
         (
             "replicas, as partitions differ in their number, of",
             topics(|it| !it.is_internal && topic_spec(it).replicas.is_none()),

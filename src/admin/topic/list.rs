@@ -8,6 +8,7 @@ use ketcd_base::types::ids::encode_uuid;
 use ketcd_client::admin::configs::{self, ConfigValue, Resource};
 
 use super::in_sync::{InSyncNeeds, is_under_replicated};
+use super::mirror::Mirror;
 use super::usage::{Usage, UsageQuery, Usages};
 use crate::client::offsets::{END, START};
 use crate::prelude::*;
@@ -110,6 +111,8 @@ pub struct ListedTopic {
     pub retention: Option<Retention>,
     #[serde(flatten)]
     pub count: Option<RecordCount>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub mirror: Option<Mirror>,
 }
 
 impl ListedTopic {
@@ -126,6 +129,7 @@ impl ListedTopic {
             usage: usages.of(&name, None),
             retention,
             count: None,
+            mirror: None,
             name,
             under_min_isr_partitions: NonZeroUsize::new(refusing),
             id: (!topic.topic_id.is_nil()).then(|| encode_uuid(topic.topic_id)),
@@ -154,13 +158,16 @@ pub async fn list(cluster: &mut Cluster, wanted: ListQuery) -> Outcome<Vec<Liste
     let usages = wanted.usage.measure(cluster, &topics).await?;
     let needs = InSyncNeeds::of(cluster, &topics).await;
     let needs = cluster.gaps.note(needs).unwrap_or_default();
+    let mirrors = Mirror::among(cluster, topics.iter().map(name_of).collect()).await;
+    let mut mirrors = cluster.gaps.note(mirrors).unwrap_or_default();
     let counts = if wanted.records { RecordCount::of_each(cluster, &topics).await } else { Vec::new() };
 
     let mut counts = counts.into_iter();
     let listed = topics.iter().map(|topic| {
         let values = settings.remove(&name_of(topic)).map(|values| values.map_err(Error::from));
         let retention = values.and_then(|values| Retention::of(&cluster.gaps.note(values).ok()?));
-        ListedTopic { count: counts.next(), ..ListedTopic::of(topic, &usages, retention, &needs) }
+        let mirror = mirrors.remove(&name_of(topic));
+        ListedTopic { count: counts.next(), mirror, ..ListedTopic::of(topic, &usages, retention, &needs) }
     });
     let mut listed: Vec<_> = listed.collect();
     listed.sort_by(|a, b| a.name.cmp(&b.name));

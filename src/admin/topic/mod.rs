@@ -6,6 +6,7 @@ pub mod describe;
 pub mod eligible;
 pub mod in_sync;
 pub mod list;
+pub mod mirror;
 pub mod reassignments;
 pub mod tiers;
 pub mod trim;

@@ -7,8 +7,10 @@ pub mod why;
 
 use std::sync::Arc;
 
+use ketcd_metadata::image::SelectedTopics;
 use parking_lot::Mutex;
 
+use self::problems::mirrors::has_stopped_partitions;
 use self::status::Traffic;
 use super::context::BrokerContext;
 use super::controller::locations::{Selection, shares_node, shares_rack};
@@ -26,6 +28,7 @@ pub struct Reports {
     replicas: Arc<Replicas>,
     sharing_racks: Mutex<Selection>,
     sharing_nodes: Mutex<Selection>,
+    stopped_mirrors: Mutex<SelectedTopics>,
     traffic: Traffic,
 }
 
@@ -45,6 +48,7 @@ impl Reports {
             replicas,
             sharing_racks: Mutex::new(Selection::new(shares_rack)),
             sharing_nodes: Mutex::new(Selection::new(shares_node)),
+            stopped_mirrors: Mutex::new(SelectedTopics::new(has_stopped_partitions)),
             traffic: Traffic::default(),
         })
     }

@@ -3,8 +3,8 @@
 pub use ketcd_admin::topic::describe::{Topic, describe};
 use ketcd_admin::topic::in_sync::is_under_replicated;
 
-use super::tiers;
 use super::usage::UsageArgs;
+use super::{mirror, tiers};
 use crate::prelude::*;
 
 /// Options of `ketcd topic describe`.
@@ -51,8 +51,12 @@ fn page(topic: &Topic, usage: UsageArgs, format: Format) -> Screen {
     if refusing > 0 {
         head += &format!("  {refusing} refusing writes with acks=all");
     }
-    let mut page =
-        Screen::line(head) + partitions_table(std::slice::from_ref(topic), usage, format).render(format);
+
+    let mut page = Screen::line(head);
+    page += topic.mirror.iter().map(mirror::source).collect();
+    page += partitions_table(std::slice::from_ref(topic), usage, format).render(format);
+    page += topic.mirror.as_ref().map(mirror::problems).unwrap_or_default();
+
     let reports: Vec<_> = topic.partitions.iter().filter_map(|partition| partition.tiers.as_ref()).collect();
     if !reports.is_empty() {
         page = page.and("") + tiers::table(&reports).render(format);
@@ -120,6 +124,7 @@ mod tests {
                 error: None,
             }],
             configs: BTreeMap::from([("retention.ms".to_owned(), Some("1000".to_owned()))]),
+            mirror: None,
         }
     }
 

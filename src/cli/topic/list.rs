@@ -3,8 +3,8 @@
 use ketcd_admin::topic::list::{ListQuery, Retention};
 pub use ketcd_admin::topic::list::{ListedTopic, list};
 
-use super::undelete;
 use super::usage::UsageArgs;
+use super::{mirror, undelete};
 use crate::prelude::*;
 
 /// Options of `ketcd topic list`.
@@ -52,6 +52,8 @@ pub async fn run(args: ListArgs) -> Outcome {
     let table = Table::new(&["NAME", "PARTITIONS", "REPLICAS", "HEALTH"]).wide(&["ID", "INTERNAL"]);
     let table = usage.columns(table).last(retention.then_some("RETENTION").as_slice());
     let table = table.last(records.then_some("RECORDS").as_slice());
+    let has_mirrors = topics.iter().any(|topic| topic.mirror.is_some());
+    let table = table.last(has_mirrors.then_some("MIRROR OF").as_slice());
     let table = table.if_empty("no topics yet; create one: ketcd topic create NAME");
     args.common.output.list(&topics, table, |it| {
         let health = match (it.leaderless_partitions, it.under_replicated_partitions) {
@@ -74,6 +76,9 @@ pub async fn run(args: ListArgs) -> Outcome {
             } else {
                 json!(count.records)
             });
+        }
+        if has_mirrors && let Some(cells) = cells.as_array_mut() {
+            cells.push(json!(it.mirror.as_ref().map(|it| mirror::cell(it, args.common.output.format))));
         }
         cells
     })?;

@@ -8,6 +8,7 @@ pub mod delete;
 pub mod describe;
 pub mod list;
 mod meter;
+mod mirror;
 pub mod produce;
 pub mod reassign;
 pub mod strays;

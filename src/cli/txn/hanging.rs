@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ketcd_admin::topic::mirror::Mirror;
 use ketcd_base::types::Clock;
 
 use super::open::{OpenTransaction, describe_producers, open_in};
@@ -38,6 +39,7 @@ pub async fn run(args: HangingArgs) -> Outcome {
     let mut open = open_transactions(&mut cluster, &args.topic).await?;
     let before = Clock::system().now_ms() - i64::try_from(args.older_than.as_millis()).unwrap_or(i64::MAX);
     open.retain(|one| one.last_timestamp < before);
+    leave_out_mirrors(&mut cluster, &mut open).await?;
     if !open.is_empty() {
         let known = known_partitions(&mut cluster, &open).await?;
         open.retain(|one| !known.contains(&(one.producer_id, format!("{}-{}", one.topic, one.partition))));
@@ -67,6 +69,14 @@ async fn open_transactions(cluster: &mut Cluster, topics: &[String]) -> Outcome<
         open.extend(open_in(cluster, &topic).await?);
     }
     Ok(open)
+}
+
+/// Only the coordinators of the source know the open transactions of a mirror, and their markers are copied.
+async fn leave_out_mirrors(cluster: &mut Cluster, open: &mut Vec<OpenTransaction>) -> Outcome {
+    let topics: BTreeSet<String> = open.iter().map(|one| one.topic.clone()).collect();
+    let mirrors = Mirror::among(cluster, Vec::from_iter(topics)).await?;
+    open.retain(|one| !mirrors.contains_key(&one.topic));
+    Ok(())
 }
 
 /// The partitions that the coordinators will end, with their producers.

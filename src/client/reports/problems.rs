@@ -159,6 +159,9 @@ enumeration! {
         ResourcesNotApplied => "resources_not_applied",
         /// Topics of `create.topics` cannot be created.
         TopicsNotCreated => "topics_not_created",
+        /// Partitions of a mirror are no longer copied, for example because their source was truncated. One
+        /// broker reports this for the whole cluster.
+        MirrorStopped => "mirror_stopped",
         /// This broker leads a partition that a share group reads, and cannot load or store the group's state
         /// for it.
         ShareStateUnavailable => "share_state_unavailable",

@@ -42,6 +42,8 @@ impl Difference {
 pub enum Risk {
     /// A topic is no longer served.
     TopicVanishes,
+    /// A promoted topic is a mirror again, so `ketcd mirror run` may move its log start beyond its own records.
+    PromotionIsLost,
     /// An entry of a configuration had a safer value, or none.
     Entry { name: String, safer: Option<String> },
     /// An ACL that allows is back, or one that denies is gone.
@@ -155,6 +157,13 @@ impl States<'_> {
                 Some(Risk::TopicVanishes),
             ),
             (None, Some(_)) => ("comes back, with the records that brokers still have".to_owned(), None),
+            (Some(_), Some(is)) if self.before.mirror(id).is_none() && self.after.mirror(id).is_some() => (
+                format!(
+                    "is a mirror again and refuses producers, until you run ketcd mirror promote {} --force",
+                    is.name
+                ),
+                Some(Risk::PromotionIsLost),
+            ),
             (Some(was), Some(is)) if was.name != is.name => (format!("gets the name {}", is.name), None),
             (Some(was), Some(is)) if was.partitions.len() != is.partitions.len() => {
                 let was = was.partitions.len();

@@ -92,7 +92,8 @@ pub fn mark_after(topic: &TopicValue, changes: &[MirrorChange]) -> Result<Option
     Ok(changed)
 }
 
-/// Checks the mark of a new topic with so many `partitions`.
+/// Checks the mark of a new topic with so many `partitions`. Its size needs no check, because a string in a
+/// request has at most 32,767 bytes.
 pub fn check_new_mark(mark: &MirrorMark, partitions: usize) -> Result<(), MarkError> {
     if mark.source_cluster_id.len() > CLUSTER_ID_BYTES_MAX {
         let why = format!("the id of the source's cluster is longer than {CLUSTER_ID_BYTES_MAX} bytes");
@@ -105,10 +106,7 @@ pub fn check_new_mark(mark: &MirrorMark, partitions: usize) -> Result<(), MarkEr
     for (partition, ranges) in &mark.lost {
         ranges.iter().try_for_each(|offsets| check_loss(*partition, offsets, partitions))?;
     }
-    for (partition, stop) in &mark.stopped {
-        check_stop(*partition, stop, partitions)?;
-    }
-    check_size(mark)
+    mark.stopped.iter().try_for_each(|(partition, stop)| check_stop(*partition, stop, partitions))
 }
 
 fn check_loss(partition: i32, offsets: &Range<i64>, partitions: usize) -> Result<(), MarkError> {

@@ -145,7 +145,8 @@ impl Sender {
             return Ok(());
         }
         let what = format_args!("{}-{} refused the records", self.name, result.index);
-        self.cluster.check(what, result.error_code, &result.error_message)
+        let checked = self.cluster.check(what, result.error_code, &result.error_message);
+        checked.map_err(|error| error.of_produce(&self.name, result.error_code))
     }
 
     /// Counts the records of a batch that was written from the offset `first` on.

@@ -224,6 +224,7 @@ impl Record {
             result.error_code,
             result.error_message.as_deref(),
         );
+        let checked = checked.map_err(|error| error.of_produce(&self.topic, result.error_code));
         checked.map_err(|error| if may_be_written { unsure(error) } else { error })?;
 
         Ok(Stored {

@@ -52,7 +52,7 @@ fn cluster(text: &str) -> Current {
         let id = TopicId::new(uuid::Uuid::from_u128(id)).unwrap();
         let configs = topic.configs.unwrap_or_default();
         let min_in_sync = configs.get("min.insync.replicas").map(|text| text.parse().unwrap());
-        (name, CurrentTopic { id, is_internal: false, replicas, configs, min_in_sync })
+        (name, CurrentTopic { id, is_internal: false, is_mirror: false, replicas, configs, min_in_sync })
     });
     Current {
         topics: topics.collect(),

@@ -55,8 +55,8 @@ function pairs(text = "") {
   return lines.map(pair);
 }
 
-/** @param {string} topic @param {() => void} done */
-export function produceAction(topic, done) {
+/** @param {string} topic @param {() => void} done @param {() => boolean} isMirror A mirror refuses producers, so it has no form. */
+export function produceAction(topic, done, isMirror) {
   const submit = async (/** @type {Record<string, string>} */ values) => {
     if (values.null && values.value) throw new Error("a record has a value or null, not both");
     const record = { key: values.key || null, value: values.null ? null : values.value, headers: pairs(values.headers) };
@@ -95,6 +95,7 @@ export function produceAction(topic, done) {
   );
   return {
     ...produce,
+    draw: () => (produce.element.hidden = !session.access?.actions || isMirror()),
     /** What is shown as a number must not be written back as text. @param {"key" | "value"} role @param {string} shownAs */
     suggestForm(role, shownAs) {
       if (!chosenByUser.has(role)) writeAs[role].value = shownAs in FORMS ? shownAs : "automatic";

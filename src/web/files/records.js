@@ -128,7 +128,7 @@ function hasPartitionBack(now, before) {
   return missing(before).some((index) => !missing(now).includes(index));
 }
 
-/** @param {{ name: string, sumOfEnds: number }} summary @param {() => void} reload @returns {Tab} */
+/** @param {{ name: string, sumOfEnds: number, topic?: Topic }} summary @param {() => void} reload @returns {Tab} */
 export function records(summary, reload) {
   const topic = summary.name;
   let search = new Search(topic);
@@ -138,7 +138,7 @@ export function records(summary, reload) {
   const choices = choicesForm();
   const list = h("div");
   const table = new RecordTable(list, draw);
-  const produce = produceAction(topic, restart);
+  const produce = produceAction(topic, restart, () => Boolean(summary.topic?.mirror));
   // The same choices again show what is new.
   choices.addEventListener("submit", restart);
   showNew.addEventListener("click", restart);

@@ -66,7 +66,7 @@ class Summary {
   elements() {
     if (!this.topic) return [];
 
-    const { partitions, configs, replication_factor: factor, id } = this.topic;
+    const { partitions, configs, replication_factor: factor, id, mirror } = this.topic;
     const figures = facts({
       Records: recordCount({
         records: sum(partitions, offsetsIn),
@@ -81,8 +81,9 @@ class Summary {
       Partitions: number(partitions.length),
       "Replication factor": factor,
       Id: id,
+      ...(mirror && { "Read-only mirror of": mirror.source_cluster_id }),
     });
-    return [figures, partitionProblems(partitions)];
+    return [figures, partitionProblems(partitions), mirror && mirrorProblems(this.name, mirror)];
   }
 
   /** Grows with each record that is written to the topic. */
@@ -101,6 +102,23 @@ function partitionProblems(partitions) {
 
   const behind = partitions.filter((it) => it.isr.length < it.replicas.length).length;
   return behind > 0 && problems([`replicas are out of sync in ${count(behind, "partition")}; see ketcd cluster health`]);
+}
+
+/** Names the first stop and the first loss, because a mirror can have thousands. @param {string} name @param {Mirror} mirror */
+function mirrorProblems(name, { stopped, lost }) {
+  const lines = [];
+  const [stop] = stopped;
+  if (stop) {
+    const where = count(stopped.length, "partition");
+    lines.push(`the copy has stopped in ${where}; in partition ${stop.partition}, ${stop.problem}`, stop.repair);
+  }
+
+  const [loss] = lost;
+  if (loss) {
+    const first = `${loss.start} to ${loss.end - 1} of partition ${loss.partition}`;
+    lines.push(`the source deleted offsets before they were copied, such as ${first}; see ketcd topic describe ${name}`);
+  }
+  return problems(lines);
 }
 
 /** @param {string} name @param {string | undefined} chosen The tab that the address names. @param {() => void} reload @returns {View} */
@@ -132,6 +150,8 @@ export function topic(name, chosen, reload) {
 
       for (const action of actions) action.draw();
       const pause = await summary.load();
+      // The summary says whether the topic is a mirror, which has fewer actions.
+      for (const action of actions) action.draw();
       // The figures also appear if the ACLs refuse the tab.
       show(figures, summary.elements());
       return Math.min(pause, await tab.load());

@@ -27,6 +27,9 @@ const TOPICS = [
   { name: "Retention", value: (it) => (limits(it).ms < 0 ? Infinity : it.retention_ms), cell: retention },
 ];
 
+/** Only a cluster with mirrors gets this column. @type {Column<ListedTopic>} */
+const MIRROR_OF = { name: "Mirror of", value: (it) => it.mirror?.source_cluster_id ?? "" };
+
 /** @returns {View} */
 export function topics() {
   const [list, create] = [h("div"), createAction()];
@@ -42,7 +45,7 @@ export function topics() {
       all = await get("topics", { rate });
       return rate ? pauseFor(sum(all, (it) => it.partitions)) : 0;
     },
-    draw: () => all && show(list, mainTable("Topics", TOPICS, all)),
+    draw: () => all && show(list, mainTable("Topics", all.some((it) => it.mirror) ? [...TOPICS, MIRROR_OF] : TOPICS, all)),
   };
 }
 
@@ -69,13 +72,15 @@ export function sum(rows, amount) {
 
 /** @param {ListedTopic} topic */
 function severity(topic) {
-  return topic.leaderless_partitions * 1e10 + (topic.under_min_isr_partitions ?? 0) * 1e5 + topic.under_replicated_partitions;
+  const withoutWrites = (topic.under_min_isr_partitions ?? 0) + (topic.mirror?.stopped.length ?? 0);
+  return topic.leaderless_partitions * 1e10 + withoutWrites * 1e5 + topic.under_replicated_partitions;
 }
 
 /** @param {ListedTopic} topic */
-function health({ leaderless_partitions: leaderless, under_min_isr_partitions: refusing, under_replicated_partitions: behind }) {
+function health({ leaderless_partitions: leaderless, under_min_isr_partitions: refusing, under_replicated_partitions: behind, mirror }) {
   if (leaderless > 0) return state(false, `${leaderless} without leader`);
   if (refusing) return state(false, `${refusing} refusing writes`);
+  if (mirror?.stopped.length) return state(false, `${mirror.stopped.length} no longer copied`);
   return behind > 0 ? state(false, `${behind} under-replicated`) : state(true, "ok");
 }
 

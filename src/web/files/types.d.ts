@@ -125,6 +125,13 @@ interface ListedTopic extends Usage, RecordCount {
   cleanup_policy?: string;
   retention_ms?: number;
   retention_bytes?: number;
+  mirror?: Mirror;
+}
+
+interface Mirror {
+  source_cluster_id: string;
+  lost: { partition: number; start: number; end: number }[];
+  stopped: { partition: number; problem: string; repair: string }[];
 }
 
 interface Topic {
@@ -132,6 +139,7 @@ interface Topic {
   replication_factor: number;
   partitions: Partition[];
   configs: Record<string, string | null>;
+  mirror?: Mirror;
 }
 
 interface Partition extends Usage {

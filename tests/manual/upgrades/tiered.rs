@@ -1,25 +1,12 @@
 //! An earlier version cannot start while records are in a bucket, and can again after the way back.
 
 use harness::client::{create_topic, fetch, list_offset, produce_values, values_of};
-use harness::{Broker, eventually, eventually_blocking};
+use harness::{Broker, eventually};
 
-use super::{CURRENT, earlier, restart, upgraded_broker};
+use super::{CURRENT, earlier, levels, restart, set_level, upgraded_broker};
 
 const START: i64 = -2;
 const LOCAL_START: i64 = -4;
-
-/// The finalized levels, as the arguments that set them.
-fn levels(broker: &Broker) -> Vec<String> {
-    let printed = broker.run(&["cluster", "features", "-o", "plain"]).ok();
-    printed.lines().map(|line| line.split('\t').take(2).collect::<Vec<_>>().join("=")).collect()
-}
-
-fn set_level(broker: &Broker, level: &str) {
-    eventually_blocking(level, || {
-        let output = broker.run(&["cluster", "features", level]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
-    });
-}
 
 fn configure(broker: &Broker, settings: &[&str]) {
     broker.run(&[&["config", "set", "--topic", "t"], settings].concat()).ok();

@@ -11,6 +11,7 @@
 mod disks;
 mod etcd;
 mod logs;
+pub(super) mod mirrors;
 mod placement;
 mod replication;
 
@@ -33,6 +34,7 @@ impl Reports {
         problems.extend(self.of_replication());
         problems.extend(self.of_logs());
         problems.extend(self.drained());
+        problems.extend(self.stopped_mirrors());
         problems.extend(self.share_groups.share_problems());
         problems.extend(self.cx.health.found(Severity::Failure));
         problems

@@ -71,6 +71,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
     };
     check_all_named(&directories, |broker| metadata.directories_of(broker))?;
     check_untiered(&metadata)?;
+    check_without_mirrors(&metadata)?;
     let brokers: BTreeSet<i32> =
         brokers_with_replicas(&metadata.image()).into_iter().map(BrokerId::get).collect();
     check_brokers(&brokers, &directories, is_part)?;
@@ -157,6 +158,18 @@ fn check_untiered(metadata: &Backup) -> Outcome {
         words::list(names.iter())
     ))
     .help("start the brokers, and disable tiering first: docs/tiered-storage.md#turn-tiered-storage-off"))
+}
+
+/// Kafka would let producers write to a mirror, and would never end its open transactions.
+fn check_without_mirrors(metadata: &Backup) -> Outcome {
+    let image = metadata.image();
+    let mirrors = image.mirrors().filter(|(topic, _)| !topic.deleting);
+    let names: BTreeSet<&str> = mirrors.map(|(topic, _)| topic.name.as_str()).collect();
+    if names.is_empty() {
+        return Ok(());
+    }
+    Err(Error::failure(format!("Apache Kafka cannot serve mirrors: {}", words::list(names)))
+        .help("start the brokers, and delete these topics or promote them: ketcd mirror promote --help"))
 }
 
 /// Without the other brokers' directories, each broker would begin a cluster of its own.

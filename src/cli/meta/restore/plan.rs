@@ -56,7 +56,9 @@ impl RestorePlan {
         match &self.action {
             Action::WriteBackup(source) => {
                 print_changes(&self.present, &source.backup, args);
-                print_waits(&source.backup.image());
+                let restored = source.backup.image();
+                print_mirrors(&restored);
+                print_waits(&restored);
             }
             Action::ConfirmHeldValues(held) => {
                 print_list("These restored values can delete records or grant access:", held.iter())
@@ -69,6 +71,7 @@ impl RestorePlan {
                 if self.present.image.store_id().is_some() {
                     message!("{BUCKET_NOT_COMPARED}");
                 }
+                print_mirrors(&self.present.image);
                 print_waits(&self.present.image);
             }
         }
@@ -180,6 +183,24 @@ fn print_changes(present: &TargetState, backup: &Backup, args: &RestoreArgs) {
     if present.was_restored() {
         message!("This etcd was itself restored, so the backup may lack more. {BROKERS_COMPARE}");
     }
+}
+
+/// An etcd that has lost its data cannot tell which mirrors were promoted after the backup, so all mirrors
+/// are named.
+fn print_mirrors(restored: &ClusterImage) {
+    let mirrors = restored.mirrors().filter(|(topic, _)| !topic.deleting);
+    let mut names: Vec<&str> = mirrors.map(|(topic, _)| topic.name.as_str()).collect();
+    if names.is_empty() {
+        return;
+    }
+
+    names.sort_unstable();
+    message!("These topics are mirrors in the restored metadata: {}", names.join(", "));
+    message!(
+        "If one of them was promoted since, it refuses producers again, and a running ketcd mirror run may \
+         delete its own records. Stop that command before the restore, and afterwards run ketcd mirror \
+         promote TOPIC --force."
+    );
 }
 
 /// Even a restore that changes no setting can stop partitions that are served now.

@@ -37,6 +37,22 @@ fn topic() -> TopicValue {
     }
 }
 
+/// A restore sorts the fields of a value, so that it is no longer read in the fast way.
+#[test]
+fn mark_with_numeric_keys_is_read_from_a_value_with_other_order_and_unknown_fields() {
+    let mark = serde_json::json!({
+        "source_cluster_id": "source", "source_topic_id": null, "synced_ms": 7,
+        "lost": {"2": [{"start": 3, "end": 5}]},
+        "stopped": {"1": {"cause": "truncated", "mirror_end": 9, "source_offset": 4}},
+    });
+    let mirror = TopicValue { mirror: serde_json::from_value(mark).unwrap(), ..topic() };
+    round_trips(mirror.clone());
+
+    let mut stored = serde_json::to_value(Record::new(mirror.clone())).unwrap();
+    stored["later"] = true.into();
+    assert_eq!(Record::<TopicValue>::decode(stored.to_string().as_bytes()).unwrap().value, mirror);
+}
+
 #[test]
 fn values_survive_encoding() {
     round_trips(BrokerImage {
