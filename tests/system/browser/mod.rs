@@ -31,6 +31,11 @@ fn destructive_actions_need_their_setting_the_name_and_a_permission() {
 }
 
 #[test]
+fn mirror_is_shown_as_read_only_with_its_problems() {
+    run(&["node", "--test-reporter=spec", "mirrors.test.js"]);
+}
+
+#[test]
 fn pictures_of_the_manual_can_be_taken() {
     run(&["node", "--test-reporter=spec", "pictures.test.js"]);
 }
