@@ -15,6 +15,7 @@ pub use ketcd_handlers as handlers;
 pub use ketcd_log as log;
 pub use ketcd_metadata as metadata;
 pub use ketcd_migration as migration;
+pub use ketcd_mirror as mirror;
 pub use ketcd_node as node;
 pub use ketcd_perf as perf;
 pub use ketcd_protocol as protocol;

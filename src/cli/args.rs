@@ -4,7 +4,8 @@ use clap::Parser;
 
 use super::security::{acl, quota, user};
 use super::{
-    adopt, apply, cluster, config, doctor, group, log, meta, perf, run, shell, topic, txn, version, why,
+    adopt, apply, cluster, config, doctor, group, log, meta, mirror, perf, run, shell, topic, txn, version,
+    why,
 };
 use crate::prelude::*;
 
@@ -14,8 +15,7 @@ const FIRST_SCREEN: &str = "\
 {name} {version}: a Kafka broker whose cluster metadata lives in etcd
 Usage: {usage}
 Run a broker
-  dev      one broker with an embedded etcd and a web UI, for development
-  broker   a broker of a cluster
+  dev, broker   with an embedded etcd and a web UI for development; in a cluster
 Use a cluster of ketcd or Apache Kafka
   topic    create, list, describe, alter, delete, reassign, produce, consume
   group    list, describe, lag, seek, delete
@@ -25,10 +25,11 @@ Use a cluster of ketcd or Apache Kafka
   cluster  brokers and health; rebalance, drain, elect, unregister, features
   perf     measure throughput and latency: produce, consume, e2e
   doctor   find out why a client cannot use its cluster: DNS, TLS, SASL, ACLs
-Inspect
+Inspect and migrate
   config   keys: list, explain, check, show; of a cluster: describe, set, unset
   log      segment files: dump, verify, repair
   meta     metadata in etcd: get, watch, copy, backup, restore
+  mirror   a live copy of another Kafka, with its offsets: run, status, promote
   adopt, export-kraft   move a stopped Kafka cluster's data to ketcd, and back
   why      leader and ISR of a partition, and why they changed last
   version, man, completions   build of this program, manual pages, bash/zsh/fish
@@ -101,6 +102,9 @@ commands! {
         /// Print, copy, back up and restore the metadata in etcd
         #[command(subcommand)]
         Meta(meta::MetaCommand) => meta::MetaCommand::run,
+        /// Keep a live copy of another cluster's topics, with the same offsets
+        #[command(subcommand)]
+        Mirror(mirror::MirrorCommand) => mirror::MirrorCommand::run,
         /// Adopt the logs and the metadata of a stopped Apache Kafka or ketcd cluster
         Adopt(adopt::AdoptArgs) => adopt::run,
         /// Prepare the data directories of a stopped cluster for Apache Kafka

@@ -6,13 +6,13 @@
 //! | kind | modules |
 //! |---|---|
 //! | running a broker | [`run`] |
-//! | asking or changing a cluster | [`topic`], [`group`], [`txn`], [`cluster`], [`security`], [`config`], [`apply`], [`why`], [`doctor`], [`perf`] |
+//! | asking or changing a cluster | [`topic`], [`group`], [`txn`], [`cluster`], [`security`], [`config`], [`apply`], [`why`], [`doctor`], [`perf`], [`mirror`] |
 //! | working on files or on etcd, without a broker | [`log`], [`meta`], [`adopt`] |
 //!
 //! The commands that talk to a broker use the plain Kafka protocol, so they work with any Kafka broker. This
 //! crate has their options and their output. The requests that they share with the web UI are in
-//! [`ketcd_admin`]. Loops over records are in [`ketcd_records`] and [`ketcd_perf`], because a release build
-//! does not optimise this crate.
+//! [`ketcd_admin`]. Loops over records are in [`ketcd_records`], [`ketcd_perf`] and [`ketcd_mirror`], because
+//! a release build does not optimise this crate.
 //!
 //! Begin reading at [`args`], which lists the commands. Then read [`exit`], and [`client`], which has the
 //! options with which a command reaches its cluster.
@@ -51,6 +51,7 @@ mod guesses;
 mod kafka_tools;
 pub mod log;
 pub mod meta;
+pub mod mirror;
 pub mod perf;
 pub(crate) mod prelude;
 pub mod run;

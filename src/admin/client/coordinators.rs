@@ -127,6 +127,12 @@ impl Cluster {
         Err(Error::new(ErrorKind::Temporary, cause).help("see ketcd cluster health"))
     }
 
+    /// Forgets the coordinators of all ids but the `kept` ones. A process that runs for long calls this,
+    /// because groups come and go.
+    pub fn keep_coordinators_of(&mut self, kept: impl Fn(&str) -> bool) {
+        self.coordinators.retain(|(_, id), _| kept(id));
+    }
+
     /// The id of the coordinator of `id`, cached or looked up.
     pub async fn coordinator(&mut self, kind: Kind, id: &str) -> Outcome<i32> {
         if let Some(found) = self.coordinators.get(&(kind, id.to_owned())) {

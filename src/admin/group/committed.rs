@@ -2,22 +2,47 @@
 
 use std::collections::BTreeMap;
 
+use ketcd_client::StrBytes;
+
 use super::group_id;
 use crate::client::coordinators::Kind;
 use crate::prelude::*;
 
 /// Offsets by topic and partition.
-pub type Offsets = BTreeMap<String, BTreeMap<i32, i64>>;
+pub type Offsets<T = i64> = BTreeMap<String, BTreeMap<i32, T>>;
+
+/// A committed offset, and the text that its consumer has stored with it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Commit {
+    pub offset: i64,
+    pub metadata: Option<StrBytes>,
+}
+
+impl From<i64> for Commit {
+    fn from(offset: i64) -> Self {
+        Self { offset, metadata: Some(StrBytes::default()) }
+    }
+}
 
 pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
+    let offsets_of =
+        |commits: BTreeMap<i32, Commit>| commits.into_iter().map(|(index, it)| (index, it.offset));
+    let topics = commits(cluster, group, false).await?.into_iter();
+    Ok(topics.map(|(topic, commits)| (topic, offsets_of(commits).collect())).collect())
+}
+
+/// Returns the committed offsets with their metadata. With `require_stable`, the error is temporary while an
+/// open transaction has offsets for the group (KIP-447).
+pub async fn commits(cluster: &mut Cluster, group: &str, require_stable: bool) -> Outcome<Offsets<Commit>> {
     let request = |version| {
+        let request = OffsetFetchRequest::default().with_require_stable(require_stable);
         if version >= 8 {
             let all = offset_fetch_request::OffsetFetchRequestGroup::default()
                 .with_group_id(group_id(group))
                 .with_topics(None);
-            OffsetFetchRequest::default().with_groups(vec![all])
+            request.with_groups(vec![all])
         } else {
-            OffsetFetchRequest::default().with_group_id(group_id(group)).with_topics(None)
+            request.with_group_id(group_id(group)).with_topics(None)
         }
     };
     let code = |response: &OffsetFetchResponse| {
@@ -29,17 +54,21 @@ pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
     }
     let old = response.topics.iter().flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(|p| (topic.name.to_string(), p.partition_index, p.committed_offset, p.error_code))
+        partitions.map(|p| (&topic.name, p.partition_index, p.committed_offset, &p.metadata, p.error_code))
     });
     let new = response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| {
         let partitions = topic.partitions.iter();
-        partitions.map(|p| (topic.name.to_string(), p.partition_index, p.committed_offset, p.error_code))
+        partitions.map(|p| (&topic.name, p.partition_index, p.committed_offset, &p.metadata, p.error_code))
     });
     let mut offsets = Offsets::new();
-    for (topic, partition, offset, code) in old.chain(new) {
+    for (topic, partition, offset, metadata, code) in old.chain(new) {
+        let topic = topic.to_string();
         cluster.check(format_args!("offset of {topic}-{partition}"), code, &None)?;
         if offset >= 0 {
-            offsets.entry(topic).or_default().insert(partition, offset);
+            offsets
+                .entry(topic)
+                .or_default()
+                .insert(partition, Commit { offset, metadata: metadata.clone() });
         }
     }
     Ok(offsets)
@@ -74,16 +103,18 @@ pub async fn commit_as(
     group: &str,
     member: &str,
     generation: i32,
-    offsets: &Offsets,
+    offsets: &Offsets<impl Into<Commit> + Clone>,
 ) -> Outcome<OffsetCommitResponse> {
-    let partition = |(partition, offset): (&i32, &i64)| {
+    let partition = |partition: i32, commit: Commit| {
         offset_commit_request::OffsetCommitRequestPartition::default()
-            .with_partition_index(*partition)
-            .with_committed_offset(*offset)
+            .with_partition_index(partition)
+            .with_committed_offset(commit.offset)
+            .with_committed_metadata(commit.metadata)
     };
     let request = |_| {
         let topics = offsets.iter().map(|(topic, partitions)| {
-            let partitions = partitions.iter().map(partition).collect();
+            let partitions =
+                partitions.iter().map(|(index, it)| partition(*index, it.clone().into())).collect();
             offset_commit_request::OffsetCommitRequestTopic::default()
                 .with_name(topic_name(topic))
                 .with_partitions(partitions)

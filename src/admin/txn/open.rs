@@ -71,3 +71,28 @@ pub async fn describe_producers(
     }
     Ok(described)
 }
+
+/// Writes the marker that aborts a transaction in one partition, without the transaction's coordinator.
+pub async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
+    let mut topic = cluster.topic(&one.topic).await?;
+    topic.partitions.retain(|partition| partition.partition_index == one.partition);
+    let request = |partitions| {
+        let topic =
+            write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(topic_name(&one.topic));
+        let marker = write_txn_markers_request::WritableTxnMarker::default()
+            .with_producer_id(ProducerId(one.producer_id))
+            .with_producer_epoch(one.producer_epoch)
+            .with_coordinator_epoch(one.coordinator_epoch.max(0))
+            .with_transaction_result(false)
+            .with_topics(vec![topic.with_partition_indexes(partitions)]);
+        WriteTxnMarkersRequest::default().with_markers(vec![marker])
+    };
+    for response in cluster.call_leaders(&topic, request).await? {
+        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
+        for partition in topics.flat_map(|topic| &topic.partitions) {
+            let what = format_args!("the transaction in {}-{} was not aborted", one.topic, one.partition);
+            cluster.check(what, partition.error_code, &None)?;
+        }
+    }
+    Ok(())
+}

@@ -7,7 +7,7 @@ use std::time::Duration;
 use ketcd_admin::topic::mirror::Mirror;
 use ketcd_base::types::Clock;
 
-use super::open::{OpenTransaction, describe_producers, open_in};
+use super::open::{OpenTransaction, abort, describe_producers, open_in};
 use crate::prelude::*;
 
 /// Options of `ketcd txn hanging`.
@@ -54,6 +54,7 @@ pub async fn run(args: HangingArgs) -> Outcome {
         confirm(args.yes, &format!("abort {}", count(open.len(), "transaction")))?;
         for one in &open {
             abort(&mut cluster, one).await?;
+            output::line(format!("{}-{}: aborted", one.topic, one.partition))?;
         }
     }
     Ok(())
@@ -91,28 +92,4 @@ async fn known_partitions(
         known.extend(described.partitions.into_iter().map(|partition| (described.producer_id, partition)));
     }
     Ok(known)
-}
-
-async fn abort(cluster: &mut Cluster, one: &OpenTransaction) -> Outcome {
-    let mut topic = cluster.topic(&one.topic).await?;
-    topic.partitions.retain(|partition| partition.partition_index == one.partition);
-    let request = |partitions| {
-        let topic =
-            write_txn_markers_request::WritableTxnMarkerTopic::default().with_name(topic_name(&one.topic));
-        let marker = write_txn_markers_request::WritableTxnMarker::default()
-            .with_producer_id(ProducerId(one.producer_id))
-            .with_producer_epoch(one.producer_epoch)
-            .with_coordinator_epoch(one.coordinator_epoch.max(0))
-            .with_transaction_result(false)
-            .with_topics(vec![topic.with_partition_indexes(partitions)]);
-        WriteTxnMarkersRequest::default().with_markers(vec![marker])
-    };
-    for response in cluster.call_leaders(&topic, request).await? {
-        let topics = response.markers.iter().flat_map(|marker| &marker.topics);
-        for partition in topics.flat_map(|topic| &topic.partitions) {
-            let what = format_args!("the transaction in {}-{} was not aborted", one.topic, one.partition);
-            cluster.check(what, partition.error_code, &None)?;
-        }
-    }
-    output::line(format!("{}-{}: aborted", one.topic, one.partition))
 }

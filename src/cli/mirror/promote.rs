@@ -1,0 +1,134 @@
+//! `ketcd mirror promote`.
+
+use std::time::Duration;
+
+use ketcd_admin::txn::open::OpenTransaction;
+use ketcd_mirror::promote::{PromoteOptions, forced, promote};
+use ketcd_mirror::status::{MirrorStatus, PartitionStatus};
+
+use super::{GroupArgs, SourceArgs, print_warning, status};
+use crate::prelude::*;
+use crate::terminal::input::can_confirm;
+
+/// Options of `ketcd mirror promote`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Stop the producers and consumers of the topics first, and leave `ketcd mirror run` running. Name all
+topics of an application together. A promotion cannot be undone.
+
+Examples:
+  ketcd mirror promote orders --from old-kafka:9092
+  ketcd mirror promote words counts count-store-changelog --from old-kafka:9092
+  ketcd mirror promote orders --force")]
+pub struct PromoteArgs {
+    /// Mirrors to make writable
+    #[arg(value_name = "TOPIC", required = true)]
+    topics: Vec<String>,
+    #[command(flatten)]
+    source: SourceArgs,
+    #[command(flatten)]
+    groups: GroupArgs,
+    /// How long the source must have no new records and no new commits
+    #[arg(long, value_name = "TIME", default_value = "5s", value_parser = humantime::parse_duration)]
+    quiet_for: Duration,
+    /// Promote the mirrors as they are, without the source; records may be missing
+    #[arg(long)]
+    force: bool,
+    /// With --force: do not ask for confirmation
+    #[arg(short = 'y', long)]
+    yes: bool,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs the command.
+pub async fn run(args: PromoteArgs) -> Outcome {
+    if args.force { run_forced(&args).await } else { run_planned(&args).await }
+}
+
+async fn run_planned(args: &PromoteArgs) -> Outcome {
+    let options = PromoteOptions {
+        topics: args.topics.clone(),
+        groups: args.groups.selection()?,
+        quiet_for: args.quiet_for,
+    };
+    let mut clusters = args.source.connect(&args.connect).await.map_err(|error| {
+        error.help(
+            "only if the source is gone for good: --force promotes without it, and records may be missing",
+        )
+    })?;
+
+    let mut progress = Progress::start();
+    let mut waiting = |lag| progress.show(|| format!("waiting for the mirrors to catch up: lag {lag}"));
+    let promotion = promote(&mut clusters, &options, &mut waiting).await?;
+
+    promotion.promoted.iter().flat_map(|status| &status.problems).for_each(print_warning);
+    let mut screen = already_writable(&promotion.already_writable);
+    for group in &promotion.groups {
+        screen.push(format!("group {group}: copied its offsets"));
+    }
+    for status in &promotion.promoted {
+        screen.push(format!("{}: promoted; it is writable, and ends where the source ends", status.topic));
+    }
+    output::text(&screen)?;
+    promotion.failure.map_or(Ok(()), Err)
+}
+
+async fn run_forced(args: &PromoteArgs) -> Outcome {
+    let what = format!("promote {} without the source's last records", args.topics.join(", "));
+    can_confirm(args.yes, &what)?;
+    let mut cluster = connect_to_delete(&args.connect).await?;
+    let mirrors = forced::mirrors_among(&mut cluster, &args.topics).await?;
+
+    if !mirrors.is_empty() {
+        let (statuses, source_answer) = status::read(&args.source, &args.connect, &mirrors).await?;
+        source_answer
+            .err()
+            .iter()
+            .chain(statuses.iter().flat_map(|status| &status.problems))
+            .for_each(print_warning);
+        output::text(&statuses.iter().map(what_may_be_missing).fold(Screen::default(), std::ops::Add::add))?;
+        output::text(&Screen::lines(
+            "Groups continue at the offsets that were last copied, so they may read records again.\n\
+             Open transactions are aborted, also if the source has committed them, so exactly-once is not kept.",
+        ))?;
+        confirm(args.yes, &what)?;
+    }
+
+    let aborted = forced::promote(&mut cluster, &args.topics).await?;
+    let (promoted, others): (Vec<_>, Vec<_>) =
+        args.topics.iter().cloned().partition(|it| mirrors.contains(it));
+    let mut screen = already_writable(&others);
+    screen += aborted.iter().map(describe_aborted).collect();
+    screen += promoted.iter().map(|topic| format!("{topic}: promoted; it is writable")).collect();
+    output::text(&screen)
+}
+
+fn what_may_be_missing(status: &MirrorStatus) -> Screen {
+    let topic = &status.topic;
+    let of_partition = |PartitionStatus { partition, mirror_end, source_end, .. }: &PartitionStatus| {
+        let missing = match (mirror_end, source_end) {
+            (Some(end), Some(source_end)) if end >= source_end => return None,
+            (Some(end), Some(source_end)) => format!("lacks the offsets {end} to {}", source_end - 1),
+            (Some(end), None) => format!("lacks any records that the source had from offset {end} on"),
+            (None, _) => "may lack any records".to_owned(),
+        };
+        Some(format!("{topic}-{partition} {missing}"))
+    };
+
+    let mut screen: Screen = status.partitions.iter().filter_map(of_partition).collect();
+    if let Ok(synced) = jiff::Timestamp::from_second(status.synced_ms / 1000)
+        && status.lag.is_none()
+    {
+        screen.push(format!("{topic} was last known to follow its source at {synced}"));
+    }
+    screen
+}
+
+fn describe_aborted(OpenTransaction { topic, partition, start_offset, .. }: &OpenTransaction) -> String {
+    format!("{topic}-{partition}: aborted the open transaction from offset {start_offset} on")
+}
+
+fn already_writable(topics: &[String]) -> Screen {
+    topics.iter().map(|topic| format!("{topic}: already writable, because it is no mirror")).collect()
+}

@@ -1,0 +1,164 @@
+//! `ketcd mirror run`: its options, and the lines that show its progress.
+
+use std::io::IsTerminal as _;
+use std::time::Duration;
+
+use ketcd_base::types::Clock;
+use ketcd_mirror::run::{Event, Progress, RunOptions, TopicProgress};
+use ketcd_mirror::selection::Selection;
+
+use super::{GroupArgs, SourceArgs, metrics, print_warning};
+use crate::prelude::*;
+use crate::signals::StopSignals;
+
+/// How often the progress is looked at. A terminal gets a line each time that the progress has changed.
+const PROGRESS_PAUSE: Duration = Duration::from_secs(2);
+/// A log gets a line only this often, and when the mirrors catch up or their partitions change.
+const LOG_PAUSE: Duration = Duration::from_secs(60);
+
+/// Options of `ketcd mirror run`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Each topic gets a read-only mirror with the same name, records and offsets. The command only reads
+from the source. It keeps no state, so you can stop it and start it again at any time.
+
+Examples:
+  ketcd mirror run --from old-kafka:9092
+  ketcd mirror run --from old-kafka:9093 --from-config old.properties --topics 'orders.*'
+  ketcd mirror run --from old-kafka:9092 --exclude-topics 'tmp-.*' --metrics 0.0.0.0:9645")]
+pub struct RunArgs {
+    #[command(flatten)]
+    source: SourceArgs,
+    /// Topics to copy: a regular expression for whole names (repeatable)
+    #[arg(long, value_name = "REGEX", default_value = ".*")]
+    topics: Vec<String>,
+    /// Topics to leave out (repeatable)
+    #[arg(long, value_name = "REGEX")]
+    exclude_topics: Vec<String>,
+    #[command(flatten)]
+    groups: GroupArgs,
+    /// Replicas of a new mirror [default: as at the source, and at least default.replication.factor]
+    #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
+    replication_factor: Option<i16>,
+    /// Serve /metrics for Prometheus and /healthz at this address
+    #[arg(long, value_name = "HOST:PORT")]
+    metrics: Option<String>,
+    #[command(flatten)]
+    connect: ConnectArgs,
+}
+
+/// Runs the command until a signal stops it.
+pub async fn run(args: RunArgs) -> Outcome {
+    let options = RunOptions {
+        topics: Selection::new(&args.topics, &args.exclude_topics)?,
+        groups: args.groups.selection()?,
+        replication_factor: args.replication_factor,
+    };
+    let mut signals = StopSignals::new()?;
+    tokio::select! {
+        failed = copy(&args, &options) => failed,
+        signal = signals.recv() => {
+            message!("stopped by {signal}; the mirrors keep their records");
+            Ok(())
+        }
+    }
+}
+
+/// Returns only if the copy cannot begin.
+async fn copy(args: &RunArgs, options: &RunOptions) -> Outcome {
+    let mut for_topics = args.source.connect(&args.connect).await?;
+    for_topics.check_target().await?;
+    let for_groups = args.source.connect(&args.connect).await?;
+
+    let progress = Progress::default();
+    if let Some(address) = &args.metrics {
+        let bound = metrics::serve(address, progress.clone()).await?;
+        message!("metrics at http://{bound}/metrics");
+    }
+    message!("copying from {} to {}", for_topics.source.address(), for_topics.target.address());
+
+    let tell = |event| match event {
+        Event::Note(note) => message!("{note}"),
+        Event::Problem(problem) => print_warning(&problem),
+    };
+    tokio::join!(ketcd_mirror::run::run(for_topics, for_groups, options, &progress, &tell), show(&progress));
+    Ok(())
+}
+
+/// Prints the progress on stderr whenever it has changed.
+async fn show(progress: &Progress) {
+    let clock = Clock::system();
+    let is_terminal = std::io::stderr().is_terminal();
+    let mut shown: Option<(Duration, Totals)> = None;
+    let begun = clock.elapsed();
+    loop {
+        tokio::time::sleep(PROGRESS_PAUSE).await;
+        let now = clock.elapsed();
+        let totals = Totals::of(&progress.topics());
+        let (shown_at, last) = shown.unwrap_or((begun, Totals::default()));
+
+        let is_due = is_terminal || now - shown_at >= LOG_PAUSE || totals.is_other_state_than(&last);
+        if shown.is_none() || (totals != last && is_due) {
+            message!("{}", totals.line(&last, now - shown_at));
+            shown = Some((now, totals));
+        }
+    }
+}
+
+/// The sums over all mirrors.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+struct Totals {
+    topics: usize,
+    partitions: usize,
+    stopped: usize,
+    waiting: usize,
+    lag: i64,
+    bytes: u64,
+    records: u64,
+}
+
+impl Totals {
+    fn of(topics: &[TopicProgress]) -> Self {
+        Self {
+            topics: topics.len(),
+            partitions: topics.iter().map(|topic| topic.partitions).sum(),
+            stopped: topics.iter().map(|topic| topic.stopped).sum(),
+            waiting: topics.iter().map(|topic| topic.waiting).sum(),
+            lag: topics.iter().map(|topic| topic.lag).sum(),
+            bytes: topics.iter().map(|topic| topic.copied_bytes).sum(),
+            records: topics.iter().map(|topic| topic.copied_records).sum(),
+        }
+    }
+
+    /// Whether more has changed than the amounts that were copied.
+    fn is_other_state_than(&self, last: &Self) -> bool {
+        let has_caught_up = self.lag == 0 && last.lag > 0;
+        has_caught_up
+            || (self.partitions, self.stopped, self.waiting) != (last.partitions, last.stopped, last.waiting)
+    }
+
+    /// Describes the progress, with the rate of the time `since` the `last` line.
+    fn line(&self, last: &Self, since: Duration) -> String {
+        if self.topics == 0 {
+            return "no mirrors yet: waiting for topics that match".to_owned();
+        }
+
+        let millis = u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1);
+        let rate = self.bytes.saturating_sub(last.bytes).saturating_mul(1000) / millis;
+        let mut line = format!(
+            "{}, {}: lag {}; copied {} records, {} ({}/s)",
+            count(self.topics, "mirror"),
+            count(self.partitions, "partition"),
+            self.lag,
+            self.records,
+            output::bytes(self.bytes),
+            output::bytes(rate),
+        );
+        for (partitions, state) in [(self.waiting, "waiting"), (self.stopped, "stopped")] {
+            if partitions > 0 {
+                line += &format!("; {partitions} {state}");
+            }
+        }
+        line
+    }
+}

@@ -1,0 +1,233 @@
+//! Turns the batches that a fetch has returned into the batches that a mirror appends. It does no I/O.
+//!
+//! For example, the mirror ends at offset 10, and the source returns the batches 10 to 12 and 20 to 24,
+//! because compaction has removed the offsets between them. The mirror gets three batches: 10 to 12, an empty
+//! batch for 13 to 19, and 20 to 24. The empty batch lets the mirror's leader insist on contiguous offsets, so
+//! a batch that went missing on its way can never pass for a gap of compaction.
+
+use bytes::Bytes;
+use ketcd_base::types::mirror::{MIRRORED_PRODUCER_BIT, Stop, StopCause};
+use ketcd_log::format::empty::empty_batches;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, patch_crc};
+use ketcd_protocol::records::legacy::{Message, Prefix};
+
+/// The mirror's leader replaces the leader epoch of each batch.
+const NO_EPOCH: i32 = -1;
+
+/// Where the copy of a partition goes on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Position {
+    /// The end of the mirror's log.
+    pub end: i64,
+    /// The offset to fetch. It is above `end` only if the source has deleted the records between the two.
+    pub next: i64,
+}
+
+/// Contiguous batches that begin at the end of a mirror.
+#[derive(Debug, Default)]
+pub struct Chunk {
+    pub batches: Vec<u8>,
+    /// The end of the mirror after these batches.
+    pub end: i64,
+    /// The number of records, without the markers of transactions.
+    pub records: u64,
+    /// Why the next batch of the source must not be copied.
+    pub stop: Option<Stop>,
+}
+
+impl Chunk {
+    /// Takes the whole batches in `fetched`. `may_miss_tombstones` says that the mirror has been behind for
+    /// longer than the source keeps tombstones and markers, so any sign of compaction stops the copy.
+    pub fn of(fetched: &Bytes, from: Position, may_miss_tombstones: bool) -> Self {
+        let mut chunk = Self { batches: Vec::with_capacity(fetched.len()), end: from.end, ..Self::default() };
+        let mut rest = fetched.clone();
+        loop {
+            let next = chunk.end.max(from.next);
+            let added = match take_batch(&mut rest) {
+                Ok(None) => return chunk,
+                Ok(Some((header, _))) if may_miss_tombstones && shows_compaction(&header, next) => {
+                    Err((StopCause::TombstonesMayBeLost, next))
+                }
+                Ok(Some((header, batch))) => chunk.add(header, &batch),
+                Err(Unreadable) => Err((StopCause::Unreadable, next)),
+            };
+
+            if let Err((cause, source_offset)) = added {
+                chunk.stop = Some(Stop { cause, mirror_end: chunk.end, source_offset });
+                return chunk;
+            }
+        }
+    }
+
+    /// Covers the offsets from the end of this chunk up to `offset` with empty batches.
+    pub fn fill_to(&mut self, offset: i64) {
+        for batch in empty_batches(self.end..offset, NO_EPOCH) {
+            self.batches.extend_from_slice(&batch);
+        }
+        self.end = self.end.max(offset);
+    }
+
+    fn add(&mut self, header: BatchHeader, batch: &[u8]) -> Result<(), (StopCause, i64)> {
+        if header.may_stand_for_lost_offsets() {
+            // Such a batch only covers offsets, so it may begin before the end of the mirror.
+            self.fill_to(header.next_offset());
+            return Ok(());
+        }
+        if header.base_offset < self.end {
+            return Err((StopCause::Diverged, header.base_offset));
+        }
+
+        self.fill_to(header.base_offset);
+        append_mirrored(&mut self.batches, header, batch);
+        self.end = header.next_offset();
+        if !header.is_control() {
+            self.records += u64::from(header.record_count.unsigned_abs());
+        }
+        Ok(())
+    }
+}
+
+/// A batch has a wrong checksum, or an unknown format.
+#[derive(Debug)]
+pub struct Unreadable;
+
+/// Returns the header that the first batch in `fetched` has in a mirror, or `None` without a whole batch.
+pub fn first_header(fetched: &Bytes) -> Result<Option<BatchHeader>, Unreadable> {
+    let Some((header, batch)) = take_batch(&mut fetched.clone())? else { return Ok(None) };
+    let mut mirrored = Vec::new();
+    append_mirrored(&mut mirrored, header, &batch);
+    BatchHeader::parse(&mirrored).map(Some).map_err(|_| Unreadable)
+}
+
+/// Removes the first batch from `rest`, and checks its checksum. A message of the formats 0 and 1 becomes a
+/// batch. Returns `None` if the batch is not whole, because a broker may cut its response anywhere.
+fn take_batch(rest: &mut Bytes) -> Result<Option<(BatchHeader, Bytes)>, Unreadable> {
+    if rest.len() < Prefix::BYTES {
+        return Ok(None);
+    }
+    let prefix = Prefix::parse(rest).ok_or(Unreadable)?;
+    if rest.len() < prefix.size_bytes {
+        return Ok(None);
+    }
+
+    let mut batch = rest.split_to(prefix.size_bytes);
+    if prefix.is_legacy() {
+        batch = Message::parse(&batch).and_then(|old| old.to_batch(NO_EPOCH)).map_err(|_| Unreadable)?;
+    }
+    let header = BatchHeader::parse(&batch).map_err(|_| Unreadable)?;
+    header.verify_crc(&batch).map_err(|_| Unreadable)?;
+    Ok(Some((header, batch)))
+}
+
+/// Appends `batch` with the bit of mirrors in its producer id, and with the checksum that this needs.
+fn append_mirrored(batches: &mut Vec<u8>, mut header: BatchHeader, batch: &[u8]) {
+    if !header.has_producer_id() {
+        return batches.extend_from_slice(batch);
+    }
+
+    let start = batches.len();
+    header.producer_id |= MIRRORED_PRODUCER_BIT;
+    batches.extend_from_slice(&header.to_bytes());
+    batches.extend_from_slice(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default());
+    patch_crc(batches.get_mut(start..).unwrap_or_default()).expect("the header was just appended");
+}
+
+/// Whether compaction has removed records from this batch, or the batches from `expected` up to it.
+fn shows_compaction(header: &BatchHeader, expected: i64) -> bool {
+    header.base_offset > expected || !has_all_records(header)
+}
+
+/// Whether the batch has a record for each of its offsets.
+pub const fn has_all_records(header: &BatchHeader) -> bool {
+    header.record_count - 1 == header.last_offset_delta
+}
+
+#[cfg(test)]
+pub mod tests {
+    use std::ops::Range;
+
+    use ketcd_protocol::records::batch::split;
+
+    use super::*;
+
+    /// A batch of `producer` with a record for each offset. Nothing here reads the records themselves.
+    pub fn batch(offsets: Range<i64>, producer: i64) -> Vec<u8> {
+        header(offsets, producer).write(b"records")
+    }
+
+    pub fn header(offsets: Range<i64>, producer_id: i64) -> BatchHeader {
+        let record_count = (offsets.end - offsets.start) as i32;
+        let last_offset_delta = record_count - 1;
+        BatchHeader {
+            base_offset: offsets.start,
+            last_offset_delta,
+            record_count,
+            producer_id,
+            ..BatchHeader::EMPTY
+        }
+    }
+
+    fn chunk(fetched: &[Vec<u8>], end: i64, may_miss_tombstones: bool) -> Chunk {
+        Chunk::of(&fetched.concat().into(), Position { end, next: end }, may_miss_tombstones)
+    }
+
+    /// The offsets, the number of records and the producer of each batch, whose checksums must be right.
+    fn contents(chunk: &Chunk) -> Vec<(Range<i64>, i32, i64)> {
+        let describe = |(header, batch): (BatchHeader, Bytes)| {
+            header.verify_crc(&batch).unwrap();
+            (header.base_offset..header.next_offset(), header.record_count, header.producer_id)
+        };
+        split(&chunk.batches.clone().into()).map(Result::unwrap).map(describe).collect()
+    }
+
+    #[test]
+    fn producer_ids_get_the_bit_once_and_gaps_get_empty_batches() {
+        let mirrored = 7 | MIRRORED_PRODUCER_BIT;
+        let chunk = chunk(&[batch(10..13, 7), batch(20..25, -1), batch(25..26, mirrored)], 10, false);
+        let expected = [(10..13, 3, mirrored), (13..20, 0, -1), (20..25, 5, -1), (25..26, 1, mirrored)];
+        assert_eq!(contents(&chunk), expected);
+        assert_eq!((chunk.end, chunk.records, chunk.stop), (26, 9, None));
+    }
+
+    #[test]
+    fn batch_that_the_broker_has_cut_is_left_for_the_next_fetch() {
+        let second = batch(3..5, -1);
+        for kept in 0..second.len() {
+            let chunk = chunk(&[batch(0..3, -1), second[..kept].to_vec()], 0, false);
+            assert_eq!((chunk.end, chunk.stop), (3, None), "{kept}");
+        }
+    }
+
+    #[test]
+    fn wrong_checksum_stops_the_copy_after_the_batches_before_it() {
+        let mut damaged = batch(3..5, 7);
+        *damaged.last_mut().unwrap() ^= 1;
+        let chunk = chunk(&[batch(0..3, -1), damaged, batch(5..6, -1)], 0, false);
+        assert_eq!(contents(&chunk), [(0..3, 3, -1)]);
+        assert_eq!(chunk.stop, Some(Stop { cause: StopCause::Unreadable, mirror_end: 3, source_offset: 3 }));
+    }
+
+    #[test]
+    fn batch_that_begins_before_the_end_of_the_mirror_is_a_divergence() {
+        let stop = chunk(&[batch(8..12, -1)], 10, false).stop;
+        assert_eq!(stop, Some(Stop { cause: StopCause::Diverged, mirror_end: 10, source_offset: 8 }));
+    }
+
+    #[test]
+    fn log_start_within_a_batch_is_neither_a_divergence_nor_compaction() {
+        let chunk = Chunk::of(&batch(95..105, -1).into(), Position { end: 0, next: 100 }, true);
+        assert_eq!(contents(&chunk), [(0..95, 0, -1), (95..105, 10, -1)]);
+    }
+
+    #[test]
+    fn compaction_stops_a_mirror_that_may_have_missed_tombstones() {
+        let thinned = BatchHeader { record_count: 1, ..header(3..6, -1) }.write(b"record");
+        for compacted in [batch(5..6, -1), thinned] {
+            let fetched = [batch(0..3, -1), compacted];
+            assert_eq!(chunk(&fetched, 0, false).end, 6);
+
+            let stopped = chunk(&fetched, 0, true);
+            assert_eq!((stopped.end, stopped.stop.unwrap().cause), (3, StopCause::TombstonesMayBeLost));
+        }
+    }
+}

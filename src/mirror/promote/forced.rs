@@ -1,0 +1,59 @@
+//! The promotion of mirrors whose source is gone.
+//!
+//! No marker will end the transactions that are open in such a mirror, and they would stop every consumer with
+//! `read_committed`. So they are aborted. That happens after the marks are removed, when no further batch of
+//! the source can arrive, and it is repeated for a topic that has no mark any more.
+
+use futures_util::future::LocalBoxFuture;
+use ketcd_admin::client::no_leader;
+use ketcd_admin::prelude::*;
+use ketcd_admin::txn::open::{OpenTransaction, abort, open_in};
+use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
+
+use super::{remove_marks, wait_for_leaders};
+use crate::clusters::TargetTopics;
+
+/// Returns the names among `topics` that are mirrors, and fails if one of the topics does not exist.
+pub async fn mirrors_among(target: &mut Cluster, topics: &[String]) -> Outcome<Vec<String>> {
+    Ok(TargetTopics::named(target, topics).await?.mirrors.into_iter().map(|mirror| mirror.name).collect())
+}
+
+/// Promotes `topics` as they are. Returns the transactions of the source that it has aborted.
+pub fn promote<'a>(
+    target: &'a mut Cluster,
+    topics: &'a [String],
+) -> LocalBoxFuture<'a, Outcome<Vec<OpenTransaction>>> {
+    Box::pin(async move {
+        let found = TargetTopics::named(target, topics).await?;
+        remove_marks(target, &found.mirrors).await?;
+        wait_for_leaders(target, topics).await?;
+
+        let mut aborted = Vec::new();
+        let mut failure = None;
+        for topic in topics {
+            let ended =
+                retry_with_failover(target.timeout, async || abort_all(target, topic, &mut aborted).await);
+            failure = failure.or(ended.await.err());
+        }
+        let Some(error) = failure else { return Ok(aborted) };
+
+        let cause = format!("the topics are promoted, but may have open transactions: {}", error.cause);
+        Err(Error { cause, ..error }.help("repeat the command when all partitions have leaders"))
+    })
+}
+
+/// Aborts the open transactions of the source in the topic `name`, and adds them to `aborted`.
+async fn abort_all(target: &mut Cluster, name: &str, aborted: &mut Vec<OpenTransaction>) -> Outcome {
+    let topic = target.topic(name).await?;
+    let mut open = open_in(target, &topic).await?;
+    open.retain(|transaction| transaction.producer_id & MIRRORED_PRODUCER_BIT != 0);
+    for transaction in open {
+        abort(target, &transaction).await?;
+        aborted.push(transaction);
+    }
+
+    match topic.partitions.iter().find(|partition| partition.leader_id.0 < 0) {
+        Some(leaderless) => Err(no_leader(name, leaderless.partition_index)),
+        None => Ok(()),
+    }
+}

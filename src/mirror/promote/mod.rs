@@ -1,0 +1,274 @@
+//! `ketcd mirror promote`: makes mirrors writable.
+//!
+//! A planned promotion checks everything before it changes anything. It then copies the settings and the
+//! offsets of groups a last time, and removes the marks at the very end. So a promotion that is interrupted can
+//! be repeated. [`forced`] is the promotion without a source.
+
+mod affected_groups;
+pub mod forced;
+
+use std::time::Duration;
+
+use futures_util::future::LocalBoxFuture;
+use ketcd_admin::client::offsets::ByPartition;
+use ketcd_admin::prelude::*;
+use ketcd_base::types::Clock;
+use ketcd_base::types::mirror::MirrorChange;
+use ketcd_client::admin::mirrors;
+
+use self::affected_groups::AffectedGroups;
+use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, at_source};
+use crate::groups::Ends;
+use crate::inspect::extents;
+use crate::selection::Selection;
+use crate::settings;
+use crate::status::{self, MirrorStatus, State};
+use crate::verdict::Extent;
+
+/// A promotion waits for a mirror that is behind only while the mirror grows within this time.
+const STALLED_AFTER: Duration = Duration::from_secs(15);
+const POLL_PAUSE: Duration = Duration::from_millis(500);
+
+#[derive(Debug, Clone)]
+pub struct PromoteOptions {
+    pub topics: Vec<String>,
+    /// The groups whose offsets are copied.
+    pub groups: Selection,
+    /// For how long the source's ends and the groups' offsets must not move.
+    pub quiet_for: Duration,
+}
+
+/// What a promotion has done.
+#[derive(Debug, Default)]
+pub struct Promotion {
+    /// The mirrors as they were just before the promotion.
+    pub promoted: Vec<MirrorStatus>,
+    /// The named topics that were no mirrors.
+    pub already_writable: Vec<String>,
+    /// The groups whose offsets were copied.
+    pub groups: Vec<String>,
+    /// What is wrong although the topics were promoted.
+    pub failure: Option<Error>,
+}
+
+/// Promotes all of the topics, or none of them if one is not ready. `waiting` gets the lag while the mirrors
+/// catch up.
+pub fn promote<'a>(
+    clusters: &'a mut Clusters,
+    options: &'a PromoteOptions,
+    waiting: &'a mut dyn FnMut(i64),
+) -> LocalBoxFuture<'a, Outcome<Promotion>> {
+    Box::pin(async move {
+        let TargetTopics { mirrors, ordinary, .. } =
+            TargetTopics::named(&mut clusters.target, &options.topics).await?;
+        let mut promotion = Promotion { already_writable: Vec::from_iter(ordinary), ..Promotion::default() };
+        if mirrors.is_empty() {
+            return Ok(promotion);
+        }
+
+        let names: Vec<String> = mirrors.into_iter().map(|mirror| mirror.name).collect();
+        let ready = prepare(clusters, &names, options, waiting).await.map_err(nothing_promoted)?;
+        remove_marks(&mut clusters.target, &ready.mirrors).await?;
+
+        promotion.promoted = ready.statuses;
+        promotion.groups = ready.groups;
+        promotion.failure = check_source_stayed(clusters, &names, &ready.ends).await.err();
+        Ok(promotion)
+    })
+}
+
+/// Mirrors that have everything of their source.
+struct Ready {
+    mirrors: Vec<Mirror>,
+    statuses: Vec<MirrorStatus>,
+    ends: Ends,
+    groups: Vec<String>,
+}
+
+async fn prepare(
+    clusters: &mut Clusters,
+    names: &[String],
+    options: &PromoteOptions,
+    waiting: &mut dyn FnMut(i64),
+) -> Outcome<Ready> {
+    let clock = Clock::system();
+    let (_, statuses) = compare(clusters, names).await?;
+    check_may_catch_up(&statuses)?;
+
+    let ends = stable_source_ends(&mut clusters.source, names).await?;
+    let groups = AffectedGroups::read(clusters, &options.groups, &ends).await?;
+    let quiet_until = clock.elapsed() + options.quiet_for;
+    let (mirrors, statuses) = wait_until_in_sync(clusters, names, &ends, waiting).await?;
+    tokio::time::sleep(quiet_until.saturating_sub(clock.elapsed())).await;
+
+    check_unmoved(&ends, &stable_source_ends(&mut clusters.source, names).await?)?;
+    groups.check_unmoved(&AffectedGroups::read(clusters, &options.groups, &ends).await?)?;
+
+    let mut problems = Vec::new();
+    settings::copy(clusters, &names.iter().map(String::as_str).collect::<Vec<_>>(), &mut problems).await?;
+    problems.into_iter().next().map_or(Ok(()), Err)?;
+    let groups = groups.copy(&mut clusters.target).await?;
+    Ok(Ready { mirrors, statuses, ends, groups })
+}
+
+/// Reads the mirrors, and compares them with their source.
+async fn compare(clusters: &mut Clusters, names: &[String]) -> Outcome<(Vec<Mirror>, Vec<MirrorStatus>)> {
+    clusters.forget_failures();
+    let mirrors = TargetTopics::named(&mut clusters.target, names).await?.mirrors;
+    let source = SourceTopics::read(&mut clusters.source).await?;
+    if let Some(foreign) =
+        mirrors.iter().find(|it| matches!(source.original_of(it), Original::InOtherCluster))
+    {
+        return Err(foreign.of_other_cluster(&source).help("--from must name the source of the mirror"));
+    }
+
+    let statuses = status::compare(clusters, &source, &mirrors).await;
+    Ok((mirrors, statuses))
+}
+
+/// Fails if a mirror can never get all records of its source.
+fn check_may_catch_up(statuses: &[MirrorStatus]) -> Outcome {
+    let Some(status) = statuses.iter().find(|status| status.state > State::Unknown) else { return Ok(()) };
+    let problem =
+        if status.state == State::Stopped { status.problems.first() } else { status.problems.last() };
+    Err(problem.cloned().unwrap_or_else(|| Error::failure(format!("{} is stopped", status.topic))))
+}
+
+/// Returns the source's high watermarks, and fails if a transaction is open there.
+async fn stable_source_ends(source: &mut Cluster, names: &[String]) -> Outcome<Ends> {
+    let extents = source_extents(source, names).await?;
+    if let Some(((topic, partition), extent)) = extents.iter().find(|(_, it)| it.has_open_transaction()) {
+        let cause = format!("{topic}-{partition} has an open transaction from offset {} on", extent.stable);
+        return Err(at_source(Error::new(ErrorKind::Temporary, cause))
+            .help("stop its producer, and wait until the transaction has ended or timed out"));
+    }
+    Ok(extents.into_iter().map(|(key, extent)| (key, extent.end)).collect())
+}
+
+async fn source_extents(source: &mut Cluster, names: &[String]) -> Outcome<ByPartition<Extent>> {
+    let names: Vec<&str> = names.iter().map(String::as_str).collect();
+    let read = retry_with_failover(source.timeout, async || {
+        source.gaps = Default::default();
+        source.refresh(Some(&names), false).await?;
+        let topics = names.iter().map(|name| source.known_topic(name)).collect::<Outcome<Vec<_>>>()?;
+        extents(source, &topics).await.into_iter().map(|(key, extent)| Ok((key, extent?))).collect()
+    });
+    read.await.map_err(at_source)
+}
+
+/// Waits until the mirrors have reached the source's `ends`, and have the same last batches.
+async fn wait_until_in_sync(
+    clusters: &mut Clusters,
+    names: &[String],
+    ends: &Ends,
+    waiting: &mut dyn FnMut(i64),
+) -> Outcome<(Vec<Mirror>, Vec<MirrorStatus>)> {
+    let clock = Clock::system();
+    let mut most_copied = -1;
+    let mut grew_at = clock.elapsed();
+    loop {
+        check_unmoved(ends, &stable_source_ends(&mut clusters.source, names).await?)?;
+        let (mirrors, statuses) = compare(clusters, names).await?;
+        check_may_catch_up(&statuses)?;
+        let Some(behind) = statuses.iter().find(|status| status.state != State::InSync) else {
+            return Ok((mirrors, statuses));
+        };
+
+        let partitions = || statuses.iter().flat_map(|status| &status.partitions);
+        let copied = partitions().filter_map(|partition| partition.mirror_end).fold(0, i64::saturating_add);
+        if copied > most_copied {
+            most_copied = copied;
+            grew_at = clock.elapsed();
+        } else if clock.elapsed().saturating_sub(grew_at) > STALLED_AFTER {
+            return Err(stalled(behind));
+        }
+        waiting(partitions().filter_map(|partition| partition.lag).sum());
+        tokio::time::sleep(POLL_PAUSE).await;
+    }
+}
+
+fn stalled(status: &MirrorStatus) -> Error {
+    if let Some(unknown) = status.problems.iter().find(|problem| problem.kind == ErrorKind::Temporary) {
+        return unknown.clone();
+    }
+    let lacks = status.lag.map_or_else(|| "partitions".to_owned(), |lag| format!("{lag} offsets"));
+    let cause = format!("{} lacks {lacks} of the source, and does not catch up", status.topic);
+    Error::new(ErrorKind::Temporary, cause)
+        .help("start `ketcd mirror run` for this topic, or read its output")
+}
+
+fn check_unmoved(before: &Ends, after: &Ends) -> Outcome {
+    let Some(((topic, partition), end)) = after.iter().find(|(key, end)| before.get(key) != Some(end)) else {
+        return Ok(());
+    };
+    let from = before.get(&(topic.clone(), *partition)).copied().unwrap_or(0);
+    let cause = format!("the end of {topic}-{partition} still moves: it went from {from} to {end}");
+    Err(at_source(Error::new(ErrorKind::Temporary, cause)).help("stop the topic's producers first"))
+}
+
+/// Removes the marks, and waits until the leaders of the topics accept producers.
+async fn remove_marks(target: &mut Cluster, mirrors: &[Mirror]) -> Outcome {
+    let unfinished = |error: Error| error.help("some topics may be promoted already; repeat the command");
+    for mirror in mirrors {
+        let removed = retry_with_failover(target.timeout, async || {
+            // This replaces the connection if its broker has gone.
+            target.brokers().await?;
+            mirror.change_mark(target, vec![MirrorChange::Promoted]).await
+        });
+        removed.await.map_err(unfinished)?;
+    }
+
+    let names: Vec<String> = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
+    wait_for_leaders(target, &names).await.map_err(unfinished)
+}
+
+/// Waits until each leader of the topics knows that they are no mirrors. A producer does not retry the error
+/// of a mirror, so it must not start earlier.
+async fn wait_for_leaders(target: &mut Cluster, names: &[String]) -> Outcome {
+    let listed: Vec<&str> = names.iter().map(String::as_str).collect();
+    let all_know = retry_with_failover(target.timeout, async || {
+        let topics = &target.refresh(Some(&listed), false).await?.topics;
+        let leaders = topics.iter().flat_map(|topic| ketcd_admin::client::by_leader(topic).into_keys());
+        for leader in leaders.collect::<std::collections::BTreeSet<_>>() {
+            let marks = mirrors::marks(target.broker(leader).await?, names.to_vec()).await;
+            let marks = marks.inspect_err(|_| target.disconnect(leader))?;
+            if marks.values().any(|mark| matches!(mark, Ok(Some(_)))) {
+                let cause = format!("broker {leader} has not seen the promotion yet");
+                return Err(Error::new(ErrorKind::Temporary, cause));
+            }
+        }
+        Ok(())
+    });
+    all_know.await
+}
+
+/// Fails if a producer has written to the source between the last check and the promotion.
+async fn check_source_stayed(clusters: &mut Clusters, names: &[String], ends: &Ends) -> Outcome {
+    let after = source_extents(&mut clusters.source, names).await.map_err(|error| {
+        let cause =
+            format!("the topics are promoted, but the last check of the source failed: {}", error.cause);
+        Error { cause, ..error }
+    })?;
+
+    let mut error = Error::failure("the topics are promoted, but the source has got new records meanwhile");
+    for (key, extent) in after {
+        let end = ends.get(&key).copied().unwrap_or(0);
+        if extent.end > end {
+            error.details.push(format!(
+                "{}-{}: the offsets {end} to {} were not copied",
+                key.0,
+                key.1,
+                extent.end - 1
+            ));
+        }
+    }
+    if error.details.is_empty() {
+        return Ok(());
+    }
+    Err(error.help("stop their producer, and write these records to the promoted topics again"))
+}
+
+fn nothing_promoted(mut error: Error) -> Error {
+    error.details.push("no topic was promoted".to_owned());
+    error
+}

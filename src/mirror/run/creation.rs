@@ -1,0 +1,154 @@
+//! Creates the mirrors of new topics, and adds partitions to mirrors.
+
+use std::collections::BTreeMap;
+
+use ketcd_admin::client::no_leader;
+use ketcd_admin::client::offsets::{ByPartition, Isolation, START};
+use ketcd_admin::prelude::*;
+use ketcd_base::types::mirror::MirrorMark;
+use ketcd_base::types::{Clock, TopicId};
+use ketcd_client::admin::configs::ConfigValue;
+use ketcd_client::admin::mirrors::MARK_SETTING;
+use ketcd_client::admin::replicas::Candidate;
+use ketcd_client::admin::topics;
+use ketcd_client::reports::MIRROR;
+use ketcd_config::ConfigSource;
+
+use crate::clusters::{Clusters, at_source};
+use crate::settings::SourceSettings;
+
+/// The most mirrors that one round creates, so that the first ones are copied while others are created.
+const TOPICS_PER_ROUND: usize = 100;
+
+/// Creates mirrors for `originals`, which are topics of the cluster `source_cluster_id`. Returns the outcome
+/// for each topic that it has tried. Topics that fail do not count against the limit of a round.
+pub async fn create_mirrors(
+    clusters: &mut Clusters,
+    source_cluster_id: &str,
+    originals: &[MetadataResponseTopic],
+    replication_factor: Option<i16>,
+) -> Outcome<Vec<(String, Outcome)>> {
+    let mut outcomes = Vec::new();
+    for originals in originals.chunks(TOPICS_PER_ROUND) {
+        outcomes.extend(create_some(clusters, source_cluster_id, originals, replication_factor).await?);
+        if outcomes.iter().any(|(_, outcome)| outcome.is_ok()) {
+            break;
+        }
+    }
+    Ok(outcomes)
+}
+
+async fn create_some(
+    clusters: &mut Clusters,
+    source_cluster_id: &str,
+    originals: &[MetadataResponseTopic],
+    replication_factor: Option<i16>,
+) -> Outcome<Vec<(String, Outcome)>> {
+    let names: Vec<String> = originals.iter().map(name_of).collect();
+    let listed: Vec<&str> = names.iter().map(String::as_str).collect();
+    let mut settings = SourceSettings::read(&mut clusters.source, &listed).await?;
+    let starts = clusters.source.offsets_of(originals, START, Isolation::ReadUncommitted).await;
+    let mut defaults = Defaults::of_each(&mut clusters.target, &listed).await?;
+    let brokers = count_brokers(&mut clusters.target).await;
+
+    let mut outcomes = Vec::new();
+    let mut requests = Vec::new();
+    for (name, original) in names.into_iter().zip(originals) {
+        let Some((settings, defaults)) = settings.remove(&name).zip(defaults.remove(&name)) else { continue };
+        let request = defaults.and_then(|defaults| {
+            let mut configs = settings?.needed_beside(&defaults.settings);
+            let mark = new_mark(source_cluster_id, original, &starts)?;
+            configs.push((MARK_SETTING.to_owned(), MIRROR.encode(&Some(mark))));
+
+            let partitions = i32::try_from(original.partitions.len()).unwrap_or(i32::MAX);
+            let factor = replication_factor.unwrap_or_else(|| defaults.factor_for(original, brokers));
+            Ok(topics::new_topic(&name, partitions, factor, &configs))
+        });
+        match request {
+            Ok(request) => requests.push(request),
+            Err(error) => outcomes.push((name, Err(error))),
+        }
+    }
+
+    let created = topics::create(&mut clusters.target.first, requests, false).await?.topics;
+    outcomes.extend(created.iter().map(|result| (result.name.to_string(), check_created(result))));
+    Ok(outcomes)
+}
+
+fn new_mark(
+    source_cluster_id: &str,
+    original: &MetadataResponseTopic,
+    starts: &ByPartition<Outcome<i64>>,
+) -> Outcome<MirrorMark> {
+    let name = name_of(original);
+    let start_of = |partition| {
+        let start = starts.get(&(name.clone(), partition)).cloned();
+        start.unwrap_or_else(|| Err(no_leader(&name, partition))).map_err(at_source)
+    };
+    let mut first_offsets =
+        (0..).take(original.partitions.len()).map(start_of).collect::<Outcome<Vec<_>>>()?;
+    if first_offsets.iter().all(|offset| *offset == 0) {
+        first_offsets.clear();
+    }
+
+    Ok(MirrorMark {
+        source_cluster_id: source_cluster_id.to_owned(),
+        source_topic_id: TopicId::new(original.topic_id),
+        first_offsets,
+        synced_ms: Clock::system().now_ms(),
+        lost: BTreeMap::new(),
+        stopped: BTreeMap::new(),
+    })
+}
+
+/// What a new topic gets in the target unless it asks for something else.
+#[derive(Debug)]
+struct Defaults {
+    replication_factor: i16,
+    settings: Vec<ConfigValue>,
+}
+
+impl Defaults {
+    /// Asks with a creation that is only validated, which needs no permission on the whole cluster.
+    async fn of_each(target: &mut Cluster, names: &[&str]) -> Outcome<BTreeMap<String, Outcome<Self>>> {
+        let requests = names.iter().map(|name| topics::new_topic(name, 1, -1, &[])).collect();
+        let results = topics::create(&mut target.first, requests, true).await?.topics;
+        let defaults = |result: &create_topics_response::CreatableTopicResult| {
+            check_created(result)?;
+            let settings = result.configs.iter().flatten().map(|config| ConfigValue {
+                key: config.name.to_string(),
+                value: config.value.as_ref().map(ToString::to_string),
+                source: ConfigSource::Default,
+                read_only: config.read_only,
+                is_hidden: config.is_sensitive,
+            });
+            Ok(Self { replication_factor: result.replication_factor, settings: settings.collect() })
+        };
+        Ok(results.iter().map(|result| (result.name.to_string(), defaults(result))).collect())
+    }
+
+    /// A mirror gets as many replicas as its original, as far as the target has `brokers` for them. Otherwise
+    /// a topic with three replicas would be left with the single replica of Kafka's default.
+    fn factor_for(&self, original: &MetadataResponseTopic, brokers: usize) -> i16 {
+        // A partition has more replicas while it is being reassigned.
+        let replicas = original.partitions.iter().map(|partition| partition.replica_nodes.len()).min();
+        let possible = replicas.unwrap_or(1).min(brokers);
+        i16::try_from(possible).unwrap_or(i16::MAX).max(self.replication_factor)
+    }
+}
+
+/// Counts the brokers that can get replicas, also the brokers that are offline now.
+async fn count_brokers(target: &mut Cluster) -> usize {
+    let running = Candidate::all_in(&target.metadata, &mut target.first).await;
+    Candidate::enough_for(usize::MAX, &running, &BTreeMap::new(), &mut target.first).await.len()
+}
+
+fn check_created(result: &create_topics_response::CreatableTopicResult) -> Outcome {
+    check("the target refuses", result.error_code, result.error_message.as_deref())
+}
+
+/// Adds partitions to the mirror `name` until it has as many as `original`.
+pub async fn extend(target: &mut Cluster, name: &str, original: &MetadataResponseTopic) -> Outcome {
+    let total = i32::try_from(original.partitions.len()).unwrap_or(i32::MAX);
+    Ok(topics::extend(&mut target.first, name, total, false).await?)
+}
