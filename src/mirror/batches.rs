@@ -8,7 +8,7 @@
 use bytes::Bytes;
 use ketcd_base::types::mirror::{MIRRORED_PRODUCER_BIT, Stop, StopCause};
 use ketcd_log::format::empty::empty_batches;
-use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader, patch_crc};
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::legacy::{Message, Prefix};
 
 /// The mirror's leader replaces the leader epoch of each batch.
@@ -78,7 +78,8 @@ impl Chunk {
         }
 
         self.fill_to(header.base_offset);
-        append_mirrored(&mut self.batches, header, batch);
+        self.batches.extend_from_slice(&mirrored(header).to_bytes());
+        self.batches.extend_from_slice(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default());
         self.end = header.next_offset();
         if !header.is_control() {
             self.records += u64::from(header.record_count.unsigned_abs());
@@ -91,12 +92,17 @@ impl Chunk {
 #[derive(Debug)]
 pub struct Unreadable;
 
-/// Returns the header that the first batch in `fetched` has in a mirror, or `None` without a whole batch.
+/// Returns the header of the first batch in `fetched`, or `None` without a whole batch.
 pub fn first_header(fetched: &Bytes) -> Result<Option<BatchHeader>, Unreadable> {
-    let Some((header, batch)) = take_batch(&mut fetched.clone())? else { return Ok(None) };
-    let mut mirrored = Vec::new();
-    append_mirrored(&mut mirrored, header, &batch);
-    BatchHeader::parse(&mirrored).map(Some).map_err(|_| Unreadable)
+    Ok(take_batch(&mut fetched.clone())?.map(|(header, _)| header))
+}
+
+/// Returns the header that a batch of the source has in a mirror.
+pub fn mirrored(mut header: BatchHeader) -> BatchHeader {
+    if header.has_producer_id() {
+        header.set_producer_id(header.producer_id | MIRRORED_PRODUCER_BIT);
+    }
+    header
 }
 
 /// Removes the first batch from `rest`, and checks its checksum. A message of the formats 0 and 1 becomes a
@@ -117,19 +123,6 @@ fn take_batch(rest: &mut Bytes) -> Result<Option<(BatchHeader, Bytes)>, Unreadab
     let header = BatchHeader::parse(&batch).map_err(|_| Unreadable)?;
     header.verify_crc(&batch).map_err(|_| Unreadable)?;
     Ok(Some((header, batch)))
-}
-
-/// Appends `batch` with the bit of mirrors in its producer id, and with the checksum that this needs.
-fn append_mirrored(batches: &mut Vec<u8>, mut header: BatchHeader, batch: &[u8]) {
-    if !header.has_producer_id() {
-        return batches.extend_from_slice(batch);
-    }
-
-    let start = batches.len();
-    header.producer_id |= MIRRORED_PRODUCER_BIT;
-    batches.extend_from_slice(&header.to_bytes());
-    batches.extend_from_slice(batch.get(BATCH_HEADER_BYTES..).unwrap_or_default());
-    patch_crc(batches.get_mut(start..).unwrap_or_default()).expect("the header was just appended");
 }
 
 /// Whether compaction has removed records from this batch, or the batches from `expected` up to it.

@@ -13,6 +13,8 @@ use ketcd_metadata::features::MIRROR_VERSION;
 
 /// Topics in which Kafka keeps its own state, but which it does not mark as internal.
 const UNMARKED_INTERNAL_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
+/// The changes of a mark travel in one string, and a string in a request has at most 32,767 bytes.
+const CHANGES_PER_REQUEST: usize = 200;
 
 /// Connections to both clusters.
 pub struct Clusters {
@@ -146,9 +148,12 @@ impl Mirror {
         TopicId::new(self.topic.topic_id).unwrap_or_default()
     }
 
-    pub async fn change_mark(&self, target: &mut Cluster, changes: Vec<MirrorChange>) -> Outcome {
-        let changes = MarkChanges { topic_id: self.id(), changes };
-        Ok(mirrors::change_mark(&mut target.first, &self.name, &changes).await?)
+    pub async fn change_mark(&self, target: &mut Cluster, changes: &[MirrorChange]) -> Outcome {
+        for changes in changes.chunks(CHANGES_PER_REQUEST) {
+            let changes = MarkChanges { topic_id: self.id(), changes: changes.to_vec() };
+            mirrors::change_mark(&mut target.first, &self.name, &changes).await?;
+        }
+        Ok(())
     }
 
     /// Explains the stops in the mark.

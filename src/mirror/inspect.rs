@@ -8,7 +8,7 @@ use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::{Stop, StopCause};
 use ketcd_protocol::records::batch::BatchHeader;
 
-use crate::batches::first_header;
+use crate::batches::{first_header, mirrored};
 use crate::clusters::{Clusters, Mirror, Original, SourceTopics, at_source};
 use crate::fetch::{Place, Wanted, fetch};
 use crate::verdict::{Extent, LastBatch, Verdict, judge};
@@ -117,47 +117,46 @@ pub async fn extents(
     topics.iter().flat_map(Place::all_of).map(extent).collect()
 }
 
-/// Compares the last batch of each partition of the mirrors, if both clusters still have its offset.
+/// Compares the last batch of each partition of the mirrors with the source. The result leaves out the mirrors
+/// without records.
 async fn compare_last_batches(
     clusters: &mut Clusters,
     copies: &[MetadataResponseTopic],
     originals: &[MetadataResponseTopic],
     extents: &ByPartition<Outcome<(Extent, Extent)>>,
 ) -> ByPartition<Outcome<LastBatch>> {
-    let last_offset = |place: &Place| {
-        let (mirror, source) = extents.get(&place.key())?.as_ref().ok()?;
-        let last = mirror.end - 1;
-        (mirror.start <= last && (source.start..source.end).contains(&last)).then_some(last)
-    };
+    let extents_of = |place: &Place| extents.get(&place.key())?.as_ref().ok().copied();
 
     let places: Vec<Place> = copies.iter().flat_map(Place::all_of).collect();
-    let of_mirror = |place| Some(Wanted { place, offset: last_offset(place)?, bytes_max: BATCH_BYTES_MAX });
-    let copied = first_headers(&mut clusters.target, places.iter().filter_map(of_mirror)).await;
+    let of_mirror = |place| {
+        let (mirror, _) = extents_of(place)?;
+        (mirror.start < mirror.end).then_some(Wanted { place, offset: mirror.end - 1, bytes_max: BATCH_BYTES_MAX })
+    };
+    let mut copied = first_headers(&mut clusters.target, places.iter().filter_map(of_mirror)).await;
 
     // The size of the copy limits the response, which would otherwise have the backlog of each partition too.
     let places: Vec<Place> = originals.iter().flat_map(Place::all_of).collect();
     let of_source = |place| {
-        let offset = last_offset(place)?;
-        let size_bytes = copied.get(&place.key())?.as_ref().ok()?.size_bytes();
-        Some(Wanted { place, offset, bytes_max: i32::try_from(size_bytes).unwrap_or(i32::MAX) })
+        let (mirror, source) = extents_of(place)?;
+        let offset = mirror.end - 1;
+        let bytes_max = i32::try_from(copied.get(&place.key())?.as_ref().ok()?.size_bytes()).unwrap_or(i32::MAX);
+        (source.start..source.end).contains(&offset).then_some(Wanted { place, offset, bytes_max })
     };
     let mut original = first_headers(&mut clusters.source, places.iter().filter_map(of_source)).await;
 
     let compare = |place: &Place| {
         let key = place.key();
-        let compared = match copied.get(&key)? {
-            Ok(copy) => {
-                let offset = last_offset(place)?;
-                original.remove(&key)?.map(|it| LastBatch::compare(offset, copy, &it)).map_err(at_source)
-            }
-            Err(error) => Err(error.clone()),
-        };
+        let (mirror, _) = extents_of(place)?;
+        let compared = copied.remove(&key)?.and_then(|copy| {
+            let original = original.remove(&key).transpose().map_err(at_source)?;
+            Ok(LastBatch::compare(mirror.end - 1, &copy, original.map(mirrored).as_ref()))
+        });
         Some((key, compared))
     };
     places.iter().filter_map(compare).collect()
 }
 
-/// Returns the header of the first batch that each fetch returns, as a mirror stores that batch.
+/// Returns the header of the first batch that each fetch returns.
 async fn first_headers(
     cluster: &mut Cluster,
     wanted: impl Iterator<Item = Wanted<'_>>,

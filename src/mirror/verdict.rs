@@ -2,7 +2,7 @@
 
 use std::ops::Range;
 
-use ketcd_base::types::mirror::{MirrorMark, Stop, StopCause};
+use ketcd_base::types::mirror::{MIRRORED_PRODUCER_BIT, MirrorMark, Stop, StopCause};
 use ketcd_protocol::records::batch::BatchHeader;
 
 use crate::batches::has_all_records;
@@ -35,13 +35,17 @@ pub enum LastBatch {
 }
 
 impl LastBatch {
-    /// Compares the first batches that a fetch at `offset` returns from the mirror and from the source. Both
-    /// headers are as a mirror stores them.
-    pub fn compare(offset: i64, mirror: &BatchHeader, source: &BatchHeader) -> Self {
-        let is_removed = |it: &BatchHeader| it.base_offset > offset || it.may_stand_for_lost_offsets();
-        if is_removed(mirror) || is_removed(source) {
-            return Self::Unknown;
+    /// Compares the first batches that a fetch at `offset` returns from the mirror and from the source, if the
+    /// source has that offset. Both headers are as a mirror stores them.
+    pub fn compare(offset: i64, mirror: &BatchHeader, source: Option<&BatchHeader>) -> Self {
+        if mirror.has_producer_id() && mirror.producer_id & MIRRORED_PRODUCER_BIT == 0 {
+            // A producer has written this batch. A restore of etcd has made a promoted topic a mirror again.
+            return Self::Differs(mirror.base_offset);
         }
+        let is_removed = |it: &BatchHeader| it.base_offset > offset || it.may_stand_for_lost_offsets();
+        let Some(source) = source.filter(|source| !is_removed(mirror) && !is_removed(source)) else {
+            return Self::Unknown;
+        };
 
         // Compaction keeps these fields. The checksum does not cover the base offset.
         let identity = |it: &BatchHeader| (it.base_offset, it.last_offset(), it.producer(), it.base_sequence);
@@ -166,9 +170,15 @@ mod tests {
     }
 
     #[test]
+    fn batch_of_a_producer_of_the_target_differs_whatever_the_source_has() {
+        assert_eq!(LastBatch::compare(9, &header(5..10, 7), None), LastBatch::Differs(5));
+        assert_eq!(LastBatch::compare(9, &header(5..10, -1), None), LastBatch::Unknown);
+    }
+
+    #[test]
     fn compaction_of_the_last_batch_is_no_divergence() {
-        let copied = BatchHeader { crc: 1, ..header(5..10, 7) };
-        let compared = |source| LastBatch::compare(9, &copied, &source);
+        let copied = BatchHeader { crc: 1, ..header(5..10, 7 | MIRRORED_PRODUCER_BIT) };
+        let compared = |source| LastBatch::compare(9, &copied, Some(&source));
         assert_eq!(compared(copied), LastBatch::Same);
         assert_eq!(compared(BatchHeader { crc: 2, record_count: 1, ..copied }), LastBatch::Unknown);
         assert_eq!(compared(header(12..14, 7)), LastBatch::Unknown);

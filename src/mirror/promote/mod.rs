@@ -213,7 +213,7 @@ async fn remove_marks(target: &mut Cluster, mirrors: &[Mirror]) -> Outcome {
         let removed = retry_with_failover(target.timeout, async || {
             // This replaces the connection if its broker has gone.
             target.brokers().await?;
-            mirror.change_mark(target, vec![MirrorChange::Promoted]).await
+            mirror.change_mark(target, &[MirrorChange::Promoted]).await
         });
         removed.await.map_err(unfinished)?;
     }

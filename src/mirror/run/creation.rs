@@ -19,6 +19,8 @@ use crate::settings::SourceSettings;
 
 /// The most mirrors that one round creates, so that the first ones are copied while others are created.
 const TOPICS_PER_ROUND: usize = 100;
+/// A new mark travels in one string, and a string in a request has at most 32,767 bytes.
+const FIRST_OFFSETS_BYTES_MAX: usize = 32_000;
 
 /// Creates mirrors for `originals`, which are topics of the cluster `source_cluster_id`. Returns the outcome
 /// for each topic that it has tried. Topics that fail do not count against the limit of a round.
@@ -87,7 +89,9 @@ fn new_mark(
     };
     let mut first_offsets =
         (0..).take(original.partitions.len()).map(start_of).collect::<Outcome<Vec<_>>>()?;
-    if first_offsets.iter().all(|offset| *offset == 0) {
+    // Without the list, the records before these offsets are reported as lost, which errs on the safe side.
+    let is_too_long = words::list(&first_offsets).len() > FIRST_OFFSETS_BYTES_MAX;
+    if is_too_long || first_offsets.iter().all(|offset| *offset == 0) {
         first_offsets.clear();
     }
 

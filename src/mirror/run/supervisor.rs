@@ -379,7 +379,7 @@ async fn change_mark(target: &mut Cluster, mirror: &mut Mirror, changes: Vec<Mir
         return Ok(());
     }
 
-    mirror.change_mark(target, changes.clone()).await?;
+    mirror.change_mark(target, &changes).await?;
     if let Some(changed) = changes.iter().try_fold(mirror.mark.clone(), |mark, change| mark.changed(change)) {
         mirror.mark = changed;
     }

@@ -216,17 +216,33 @@ impl BatchHeader {
     /// (`message.timestamp.type=LogAppendTime`). Updates the CRC without reading the records (`crc_shift`): a
     /// wrong CRC stays wrong.
     pub fn set_max_timestamp(&mut self, max_timestamp: i64, log_append_time: bool) {
-        let header_crc = |header: &Self| crc32c(header.to_bytes().get(CRC_FROM..).unwrap_or_default());
-        let before = header_crc(self);
+        let before = self.header_crc();
         self.max_timestamp = max_timestamp;
         if log_append_time {
             self.attributes |= ATTRIBUTE_LOG_APPEND_TIME;
         } else {
             self.attributes &= !ATTRIBUTE_LOG_APPEND_TIME;
         }
+        self.update_crc(before);
+    }
+
+    /// Sets the producer id, and updates the CRC without reading the records: a wrong CRC stays wrong.
+    pub fn set_producer_id(&mut self, producer_id: i64) {
+        let before = self.header_crc();
+        self.producer_id = producer_id;
+        self.update_crc(before);
+    }
+
+    /// The CRC of only those bytes of the header that the batch's CRC covers.
+    fn header_crc(&self) -> u32 {
+        crc32c(self.to_bytes().get(CRC_FROM..).unwrap_or_default())
+    }
+
+    /// Updates the batch's CRC after a change of the header, whose [`Self::header_crc`] was `before`.
+    fn update_crc(&mut self, before: u32) {
         let records_bytes = self.size_bytes().saturating_sub(BATCH_HEADER_BYTES);
         let records_bytes = u32::try_from(records_bytes).unwrap_or(u32::MAX);
-        self.crc = crc_shift::replace_beginning(self.crc, before, header_crc(self), records_bytes);
+        self.crc = crc_shift::replace_beginning(self.crc, before, self.header_crc(), records_bytes);
     }
 
     /// The whole batch with these records, whose codec the attributes name. Sets the length and the CRC.

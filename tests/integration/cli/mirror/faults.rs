@@ -1,0 +1,153 @@
+//! A source that loses or changes records, and outages. The mirror keeps its records, and the commands say
+//! what has happened.
+
+use harness::process::copy_directory;
+use harness::{Broker, directory, eventually_blocking};
+use serde_json::json;
+
+use super::{Pair, assert_fails, open_transaction, records, run, write};
+
+/// Stops `broker`, and returns a function that puts its data back as it is now.
+fn snapshot(broker: &mut Broker) -> impl Fn(&mut Broker) + use<> {
+    let kept = directory();
+    broker.stop();
+    copy_directory(broker.data(), &kept.path().join("data"));
+    broker.start();
+
+    move |broker| {
+        broker.stop();
+        std::fs::remove_dir_all(broker.data()).unwrap();
+        copy_directory(&kept.path().join("data"), broker.data());
+        broker.start();
+    }
+}
+
+#[test]
+fn truncated_source_stops_the_partition_also_after_it_has_grown_again() {
+    let mut pair = Pair::with_source(Broker::start_dev(&[]));
+    write(&pair.source, "orders", "a");
+    let restore = snapshot(&mut pair.source);
+    write(&pair.source, "orders", "b c");
+    let copy = pair.start_copy(&[]);
+    pair.wait_for_state("in-sync");
+
+    restore(&mut pair.source);
+    copy.wait_for_line(0, "orders-0 is no longer copied: the source was truncated: it has lost the offsets 1 to 2");
+    copy.wait_for_line(0, "ketcd topic delete orders");
+    drop(copy);
+
+    // The source no longer has an offset at which the difference would show.
+    write(&pair.source, "orders", "x y z w");
+    run(&pair.source, "topic trim orders --partition 0 --before 4 --yes").ok();
+    pair.start_copy(&[]).wait_for_line(0, "the source was truncated");
+    assert_eq!(records(&pair.target, "orders", ""), "0=a 1=b 2=c");
+    assert_fails(pair.mirror("promote orders"), "the source was truncated");
+    assert!(run(&pair.target, "cluster health").stdout.contains("the source was truncated"));
+
+    let _copy = pair.start_copy(&[]);
+    run(&pair.target, "topic delete orders --yes").ok();
+    assert_eq!(pair.wait_for_same_records(""), "4=w");
+}
+
+#[test]
+fn source_that_was_truncated_and_written_again_while_no_copy_ran_is_noticed() {
+    let mut pair = Pair::with_source(Broker::start_dev(&[]));
+    write(&pair.source, "orders", "a");
+    let restore = snapshot(&mut pair.source);
+    write(&pair.source, "orders", "b c");
+    pair.copy_once();
+
+    restore(&mut pair.source);
+    write(&pair.source, "orders", "x y");
+    write(&pair.source, "orders", "z");
+    let reason = "it has other records than the mirror at the offsets 1 to 2";
+    assert!(pair.wait_for_state("stopped")["partitions"][0]["problem"].as_str().unwrap().contains(reason));
+    pair.start_copy(&[]).wait_for_line(0, reason);
+    assert_eq!(records(&pair.target, "orders", ""), "0=a 1=b 2=c");
+}
+
+#[test]
+fn mirror_keeps_its_records_when_the_source_deletes_the_topic_and_creates_it_again() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    let copy = pair.start_copy(&[]);
+    pair.wait_for_state("in-sync");
+
+    run(&pair.source, "topic delete orders --yes").ok();
+    copy.wait_for_line(0, "orders: the source has deleted the topic");
+    pair.wait_for_state("source-deleted");
+    assert_fails(pair.mirror("promote orders"), "promote orders --force");
+
+    run(&pair.source, "topic create orders -p 2").ok();
+    write(&pair.source, "orders", "x y");
+    copy.wait_for_line(0, "orders-0 is no longer copied: the source's topic was deleted and created again");
+    assert_eq!(pair.wait_for_state("stopped")["partitions"].as_array().unwrap().len(), 1);
+    assert_eq!(records(&pair.target, "orders", ""), "0=a");
+}
+
+#[test]
+fn records_that_expired_before_the_copy_are_named_by_all_three_commands() {
+    let pair = Pair::start();
+    pair.copy_once();
+    write(&pair.source, "orders", "a b c");
+    write(&pair.source, "orders", "d");
+    run(&pair.source, "topic trim orders --partition 0 --before 3 --yes").ok();
+
+    let loss = "orders-0 lacks the offsets 0 to 2: the source deleted them before they were copied";
+    assert!(pair.mirror("status").stderr.contains(loss));
+    let copy = pair.start_copy(&[]);
+    copy.wait_for_line(0, loss);
+    assert_eq!(pair.wait_for_same_records(""), "3=d");
+    assert_eq!(pair.wait_for_state("in-sync")["partitions"][0]["lost"], json!([{"start": 0, "end": 3}]));
+
+    let promoted = pair.mirror("promote orders --quiet-for 0s");
+    assert!(promoted.code == 0 && promoted.stderr.contains(loss), "{promoted:?}");
+}
+
+#[test]
+fn expiry_stops_a_mirror_whose_open_transaction_may_have_lost_its_marker() {
+    let pair = Pair::start();
+    open_transaction(&pair.source, "open");
+    pair.copy_once();
+    run(&pair.source, "txn abort open --yes").ok();
+    write(&pair.source, "orders", "a");
+    run(&pair.source, "topic trim orders --partition 0 --before 2 --yes").ok();
+
+    pair.start_copy(&[]).wait_for_line(0, "the source deleted the offsets 1 to 1 before they were copied");
+    assert_eq!(records(&pair.target, "orders", ""), "0=open");
+}
+
+#[test]
+fn mirror_that_was_behind_for_longer_than_tombstones_are_kept_stops_at_a_gap() {
+    let pair = Pair::with_source(Broker::start_ephemeral(&["--set", "log.cleaner.backoff.ms=50"]));
+    let compacts = "-c cleanup.policy=compact -c delete.retention.ms=1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0";
+    run(&pair.source, &format!("topic alter orders {compacts}")).ok();
+    write(&pair.source, "orders", "kept:a");
+    pair.copy_once();
+
+    eventually_blocking("the source is compacted", || {
+        write(&pair.source, "orders", "key:b");
+        !records(&pair.source, "orders", "").contains(" 1=b")
+    });
+    pair.start_copy(&[]).wait_for_line(0, "may have missed tombstones or markers from offset 1 on");
+    assert_eq!(records(&pair.target, "orders", ""), "0=a");
+}
+
+#[test]
+fn copy_outlasts_outages_and_repeats_what_the_only_replica_of_the_mirror_has_lost() {
+    let mut pair = Pair { target: Broker::start_dev(&[]), ..Pair::with_source(Broker::start_dev(&[])) };
+    write(&pair.source, "orders", "a");
+    let copy = pair.start_copy(&[]);
+    pair.wait_for_state("in-sync");
+    let restore = snapshot(&mut pair.target);
+
+    pair.source.stop();
+    copy.wait_for_line(0, "the topics cannot be read now: the source:");
+    assert_fails(pair.mirror("status"), "the source:");
+    pair.source.start();
+    write(&pair.source, "orders", "b c");
+    assert_eq!(pair.wait_for_same_records(""), "0=a 1=b 2=c");
+
+    restore(&mut pair.target);
+    assert_eq!(pair.wait_for_same_records(""), "0=a 1=b 2=c");
+}

@@ -1,0 +1,144 @@
+//! `ketcd mirror promote`, planned and forced.
+
+use std::sync::atomic::{AtomicBool, Ordering};
+
+use harness::process::Process;
+use harness::{Broker, eventually_blocking, program};
+
+use super::{Pair, assert_fails, committed, create_group, open_transaction, records, run, seek, write};
+
+/// Starts a consumer of `orders` in the group `billing`, and waits until it has read `value`.
+fn start_member(broker: &Broker, value: &str) -> Process {
+    let consume = ["topic", "consume", "orders", "--group", "billing", "--from", "start", "-b", &broker.bootstrap()];
+    let mut member = Process::new("consumer", program::path(), &consume);
+    member.spawn();
+    member.wait_for_line(0, value);
+    member
+}
+
+fn is_mirror(pair: &Pair) -> bool {
+    run(&pair.target, "mirror status orders").code == 0
+}
+
+#[test]
+fn promotion_copies_groups_and_settings_a_last_time_and_can_be_repeated() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a b c");
+    pair.copy_once();
+    create_group(&pair.source, "billing");
+    seek(&pair.source, "billing", 2);
+    run(&pair.source, "topic alter orders -c retention.ms=-1").ok();
+    assert_fails(pair.target.run_with(&["topic", "produce", "orders"], "early"), "mirror");
+
+    let promoted = pair.mirror("promote orders --quiet-for 0s").ok();
+    assert!(promoted.contains("group billing: copied its offsets\norders: promoted"), "{promoted}");
+    write(&pair.target, "orders", "d");
+    assert_eq!(records(&pair.target, "orders", ""), "0=a 1=b 2=c 3=d");
+    assert_eq!(committed(&pair.target, "billing"), Some(2));
+    assert!(run(&pair.target, "topic describe orders").ok().contains("retention.ms"));
+
+    assert!(pair.mirror("promote orders").ok().contains("orders: already writable"));
+    assert_fails(pair.mirror("promote missing"), "does not exist");
+}
+
+#[test]
+fn running_command_drops_a_promoted_topic_and_goes_on_with_the_others() {
+    let pair = Pair::start();
+    write(&pair.source, "payments", "a");
+    let copy = pair.start_copy(&[]);
+    super::wait_for_state(&pair.source, &pair.target, "payments", "in-sync");
+    pair.mirror("promote payments --quiet-for 0s").ok();
+
+    write(&pair.source, "payments", "late");
+    copy.wait_for_line(0, "payments: not copied, because the target's topic was promoted");
+    write(&pair.source, "orders", "b");
+    assert_eq!(pair.wait_for_same_records(""), "0=b");
+    assert_eq!(records(&pair.target, "payments", ""), "0=a");
+}
+
+#[test]
+fn promotion_is_refused_while_the_source_moves_or_has_an_open_transaction() {
+    let pair = Pair::start();
+    let _copy = pair.start_copy(&[]);
+    pair.wait_for_state("in-sync");
+
+    let is_refused = AtomicBool::new(false);
+    std::thread::scope(|threads| {
+        threads.spawn(|| {
+            while !is_refused.load(Ordering::Relaxed) {
+                write(&pair.source, "orders", "a");
+            }
+        });
+        let promoted = pair.mirror("promote orders");
+        is_refused.store(true, Ordering::Relaxed);
+        assert_fails(promoted, "the end of orders-0 still moves");
+    });
+
+    open_transaction(&pair.source, "open");
+    assert_fails(pair.mirror("promote orders"), "orders-0 has an open transaction");
+    assert!(is_mirror(&pair));
+}
+
+#[test]
+fn promotion_is_refused_while_a_group_has_members_or_is_ahead_in_the_target() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "first second");
+    pair.copy_once();
+
+    let mut member = start_member(&pair.source, "second");
+    assert_fails(pair.mirror("promote orders"), "group \"billing\" still has members");
+    member.stop();
+    seek(&pair.source, "billing", 1);
+
+    let mut member = start_member(&pair.target, "second");
+    assert_fails(pair.mirror("promote orders"), "group \"billing\" has members in the target");
+    member.stop();
+    assert_fails(pair.mirror("promote orders"), "it has offset 2 of orders-0 there, and 1 at the source");
+    assert!(is_mirror(&pair));
+
+    run(&pair.target, "group delete billing --topic orders --yes").ok();
+    pair.mirror("promote orders --quiet-for 0s").ok();
+    assert_eq!(committed(&pair.target, "billing"), Some(1));
+}
+
+#[test]
+fn promotion_waits_for_a_mirror_that_is_behind_and_gives_up_if_nothing_copies() {
+    let pair = Pair::start();
+    pair.copy_once();
+    write(&pair.source, "orders", "a b");
+    assert_fails(pair.mirror("promote orders"), "orders lacks 2 offsets of the source, and does not catch up");
+
+    let promote = ["mirror", "promote", "orders", "--from", &pair.source.bootstrap(), "-b", &pair.target.bootstrap()];
+    let mut promotion = Process::new("promote", program::path(), &promote);
+    promotion.spawn();
+    promotion.wait_for_line(0, "waiting for the mirrors to catch up: lag 2");
+    let _copy = pair.start_copy(&[]);
+    assert!(promotion.wait().success(), "{}", promotion.output());
+    assert_eq!(records(&pair.target, "orders", ""), "0=a 1=b");
+}
+
+#[test]
+fn forced_promotion_needs_no_source_aborts_its_transactions_and_says_what_may_be_missing() {
+    let mut pair = Pair::start();
+    open_transaction(&pair.source, "open");
+    write(&pair.source, "orders", "a");
+    pair.copy_once();
+    pair.source.kill();
+    assert_fails(pair.mirror("promote orders"), "--force");
+    assert_fails(run(&pair.target, "mirror promote orders --force"), "--yes");
+
+    let promoted = run(&pair.target, "mirror promote orders --force --yes").ok();
+    for line in [
+        "orders-0 lacks any records that the source had from offset 2 on",
+        "exactly-once is not kept",
+        "orders-0: aborted the open transaction from offset 0 on",
+    ] {
+        assert!(promoted.contains(line), "{promoted}");
+    }
+    write(&pair.target, "orders", "b");
+    eventually_blocking("the marker counts", || records(&pair.target, "orders", "--read-committed") == "1=a 3=b");
+
+    // A repetition must not abort the transactions of the target's own producers.
+    open_transaction(&pair.target, "own");
+    assert!(!run(&pair.target, "mirror promote orders --force --yes").ok().contains("aborted"));
+}
