@@ -115,8 +115,8 @@ impl Error {
     pub fn of_produce(mut self, topic: &str, code: i16) -> Self {
         if code == ErrorCode::PolicyViolation.code() {
             self.remedies = vec![format!(
-                "write to the topic in the source cluster, or end the mirroring: ketcd mirror promote {topic} \
-                 --from SOURCE"
+                "write to the topic in the source cluster, or end the mirroring: ketcd mirror promote \
+                 {topic} --from SOURCE"
             )];
         }
         self

@@ -42,7 +42,7 @@ impl Difference {
 pub enum Risk {
     /// A topic is no longer served.
     TopicVanishes,
-    /// A promoted topic is a mirror again, so `ketcd mirror run` may move its log start beyond its own records.
+    /// A promoted topic is a mirror again, so `ketcd mirror run` may delete the topic's own records.
     PromotionIsLost,
     /// An entry of a configuration had a safer value, or none.
     Entry { name: String, safer: Option<String> },

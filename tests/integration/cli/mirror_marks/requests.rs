@@ -208,7 +208,7 @@ fn changes_through_several_brokers_are_all_kept_and_health_reports_them_once() {
             (brokers.len() == 3).then(|| Vec::from_iter(brokers.into_values()))
         });
         let addresses = addresses.await;
-        let stops = (0..12).zip(addresses.iter().cycle()).map(async |(partition, address)| {
+        let stops = (0..12).zip(addresses.iter().cycle()).map(|(partition, address)| async move {
             let changes = vec![MirrorChange::Stopped { partition, stop: TRUNCATED }];
             let mut peer = connect(address).await;
             mirrors::change_mark(&mut peer, "copy", &MarkChanges { topic_id, changes }).await.unwrap();
