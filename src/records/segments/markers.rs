@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
 use ketcd_admin::prelude::*;
+use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::marker::EndMarker;
 use ketcd_protocol::records::segment_reader::SegmentBatch;
@@ -14,8 +15,10 @@ use super::{base_offset, for_each_batch};
 pub struct Markers {
     /// The markers of each producer id, by their offsets.
     by_producer: BTreeMap<i64, BTreeMap<i64, EndMarker>>,
-    /// Where batches are damaged or lost. One of them may have been a marker.
+    /// Where batches are damaged. One of them may have been a marker.
     lost: BTreeSet<i64>,
+    /// Where empty batches cover offsets. They stand for lost records, or for the gaps of a mirror's source.
+    skipped: BTreeSet<i64>,
     /// The offset after the last intact batch.
     end: i64,
     /// No checksum covers the base offset of a batch. With a wrong one, a marker would end another
@@ -48,8 +51,12 @@ impl Markers {
     }
 
     fn add(&mut self, SegmentBatch { header, bytes, .. }: &SegmentBatch) {
-        if header.may_stand_for_lost_offsets() || header.verify_crc(bytes).is_err() {
+        if header.verify_crc(bytes).is_err() {
             self.lost.insert(self.end);
+            return;
+        }
+        if header.may_stand_for_lost_offsets() {
+            self.skipped.insert(self.end);
             return;
         }
 
@@ -67,7 +74,11 @@ impl Markers {
     pub fn end_of(&self, batch: &BatchHeader) -> Option<EndMarker> {
         let after = batch.next_offset();
         let (offset, marker) = self.by_producer.get(&batch.producer_id)?.range(after..).next()?;
-        if self.lost.range(after..=*offset).next().is_some() { None } else { Some(*marker) }
+
+        let is_between = |places: &BTreeSet<i64>| places.range(after..=*offset).next().is_some();
+        let is_copied = batch.producer_id >= MIRRORED_PRODUCER_BIT;
+        let may_be_lost = is_between(&self.lost) || (!is_copied && is_between(&self.skipped));
+        if may_be_lost { None } else { Some(*marker) }
     }
 }
 

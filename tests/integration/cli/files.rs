@@ -108,6 +108,25 @@ fn dump_of_committed_records_leaves_out_aborted_ones_and_reports_an_open_transac
 }
 
 #[test]
+fn gap_before_a_marker_hides_the_end_of_a_transaction_unless_a_mirror_has_copied_it() {
+    for (producer, is_committed) in [(1, false), (ketcd::types::mirror::MIRRORED_PRODUCER_BIT + 1, true)] {
+        let data = data();
+        let partition = data.path().join("orders-0");
+        let batches = [
+            in_transaction(4, producer, 0, b"k"),
+            ketcd::log::format::empty::empty_batch(5, 9, -1),
+            in_transaction(9, producer, ATTRIBUTE_CONTROL, &[0, 0, 0, 1]),
+        ];
+        std::fs::write(partition.join("00000000000000000004.log"), batches.concat()).unwrap();
+
+        let dumped = run(&["log", "dump", text(&partition), "--committed", "-o", "json"]);
+
+        assert_eq!(dumped.stdout.lines().count(), 4 + usize::from(is_committed));
+        assert_eq!(dumped.code == 0, is_committed, "{}", dumped.stderr);
+    }
+}
+
+#[test]
 fn dump_of_committed_records_refuses_files_of_other_logs() {
     for other in ["orders-0/backup.log", "orders-1/00000000000000000000.log"] {
         let data = data();
