@@ -28,6 +28,7 @@ mod list_offsets;
 mod log_dirs;
 mod loggers;
 mod metadata;
+mod mirror_logs;
 mod oauth;
 mod outage;
 mod partition_limit;
