@@ -245,8 +245,8 @@ impl Repair {
     }
 
     /// Returns the offset to which a partition's only replica skips, so that no consumed offset is used
-    /// twice. Returns `None` for a replicated partition, whose replicas compare leader epochs instead, and for
-    /// a mirror, which gets the same records again (rule M5).
+    /// twice. Returns `None` for a replicated partition, whose replicas compare leader epochs instead, and
+    /// for a mirror, which gets the same records again (rule M5).
     async fn end_for_only_replica(&self) -> Option<Offset> {
         if self.partition.log().config().is_mirror {
             return None;

@@ -4,6 +4,9 @@ use std::fs;
 
 use harness::client::{batch, connect, now_ms, produce};
 use harness::eventually;
+use ketcd::log::format::file_names::{
+    CLEAN_SHUTDOWN, ENDS_CHECKPOINT, LOG_START_SUMS, RUN_MARKER, SEGMENT_LIST,
+};
 
 use super::*;
 use crate::broker::fixture::{OwnBroker, groups_are_served};
@@ -61,60 +64,86 @@ async fn restart_without_snapshots_keeps_gaps_transactions_and_the_mark() {
     broker.stop().await;
 }
 
-/// Copies three records, of which a group consumes all. Stops the broker, and calls `lose` with the data
-/// directory and the size of the first batch. Returns where the copy goes on after the next start.
-async fn end_after_loss(lose: impl FnOnce(&Path, &Topic, u64)) -> i64 {
-    let data = harness::directory();
-    let broker = OwnBroker::start(data.path(), &[]).await;
+fn three_records() -> [Bytes; 3] {
+    [record(0, "a"), record(1, "b"), record(2, "c")]
+}
+
+/// Creates a mirror with [`three_records`], all of which a group has consumed.
+async fn consumed_mirror(broker: &OwnBroker) -> Topic {
     let mut peer = connect(&broker.address).await;
-    let topic = mirror(&mut peer, &[]).await;
-    let batches = [record(0, "a"), record(1, "b"), record(2, "c")];
-    copy(&mut peer, &topic, &batches, 0).await;
+    let topic = mirror(&mut peer, &[("retention.ms", "-1")]).await;
+    copy(&mut peer, &topic, &three_records(), 0).await;
+
     groups_are_served(&broker.address).await;
     eventually("the group commits", async || commit(&mut peer, "readers", &topic.name, 0, 3).await == 0)
         .await;
+    topic
+}
+
+/// Calls `lose` with the data directory of a stopped broker. Returns where the copy goes on after that.
+async fn end_after_loss(lose: fn(&Path, &Topic)) -> i64 {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let topic = consumed_mirror(&broker).await;
     broker.stop().await;
 
-    lose(data.path(), &topic, batches[0].len() as u64);
+    lose(data.path(), &topic);
     let broker = OwnBroker::start(data.path(), &[]).await;
     let mut peer = connect(&broker.address).await;
     let end = end_for_the_source(&mut peer, &topic).await;
 
-    copy(&mut peer, &topic, &batches[end as usize..], 0).await;
+    copy(&mut peer, &topic, &three_records()[end as usize..], 0).await;
     assert_eq!(read(&mut peer, &topic, 0).await, ["0=a", "1=b", "2=c"]);
     broker.stop().await;
     end
 }
 
-fn keep_start(data: &Path, topic: &Topic, bytes: u64) {
-    fs::File::options().write(true).open(&segments(data, topic)[0]).unwrap().set_len(bytes).unwrap();
+fn keep_first_record(data: &Path, topic: &Topic) {
+    let segment = fs::File::options().write(true).open(&segments(data, topic)[0]).unwrap();
+    segment.set_len(three_records()[0].len() as u64).unwrap();
+}
+
+/// Also removes the files that know the log's end and the last run, so that only the committed offset shows
+/// the loss.
+fn go_back_to_first_record(data: &Path, topic: &Topic) {
+    keep_first_record(data, topic);
+    fs::remove_file(folder(data, topic).join(SEGMENT_LIST)).unwrap();
+    for file in fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path()) {
+        let name = file.file_name().unwrap().to_str().unwrap();
+        if name.ends_with("-checkpoint")
+            || [CLEAN_SHUTDOWN, ENDS_CHECKPOINT, LOG_START_SUMS, RUN_MARKER].contains(&name)
+        {
+            fs::remove_file(file).unwrap();
+        }
+    }
 }
 
 #[tokio::test]
 async fn only_replica_without_its_log_gets_all_records_again() {
-    let remove = |data: &Path, topic: &Topic, _| fs::remove_dir_all(folder(data, topic)).unwrap();
-    assert_eq!(end_after_loss(remove).await, 0);
+    assert_eq!(end_after_loss(|data, topic| fs::remove_dir_all(folder(data, topic)).unwrap()).await, 0);
 }
 
 #[tokio::test]
 async fn only_replica_without_the_end_of_its_log_gets_those_records_again() {
-    assert_eq!(end_after_loss(keep_start).await, 1);
+    assert_eq!(end_after_loss(keep_first_record).await, 1);
 }
 
 #[tokio::test]
 async fn only_replica_on_an_earlier_disk_does_not_skip_to_the_committed_offset() {
-    let go_back = |data: &Path, topic: &Topic, bytes| {
-        keep_start(data, topic, bytes);
-        // Without these files, only the committed offset shows that the log was longer.
-        fs::remove_file(folder(data, topic).join("ketcd-segments")).unwrap();
-        for file in fs::read_dir(data).unwrap().map(|entry| entry.unwrap().path()) {
-            let name = file.file_name().unwrap().to_str().unwrap();
-            if name.ends_with("-checkpoint")
-                || [".kafka_cleanshutdown", "ketcd-log-ends", "ketcd-log-start-crc"].contains(&name)
-            {
-                fs::remove_file(file).unwrap();
-            }
-        }
-    };
-    assert_eq!(end_after_loss(go_back).await, 1);
+    assert_eq!(end_after_loss(go_back_to_first_record).await, 1);
+}
+
+#[tokio::test]
+async fn promoted_topic_on_an_earlier_disk_skips_to_the_committed_offset() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let topic = consumed_mirror(&broker).await;
+    promote(&mut connect(&broker.address).await, &topic).await;
+    broker.stop().await;
+
+    go_back_to_first_record(data.path(), &topic);
+    let broker = OwnBroker::start(data.path(), &[]).await;
+
+    assert_eq!(end_of(&mut connect(&broker.address).await, &topic).await, 3);
+    broker.stop().await;
 }
