@@ -130,7 +130,11 @@ async fn compare_last_batches(
     let places: Vec<Place> = copies.iter().flat_map(Place::all_of).collect();
     let of_mirror = |place| {
         let (mirror, _) = extents_of(place)?;
-        (mirror.start < mirror.end).then_some(Wanted { place, offset: mirror.end - 1, bytes_max: BATCH_BYTES_MAX })
+        (mirror.start < mirror.end).then_some(Wanted {
+            place,
+            offset: mirror.end - 1,
+            bytes_max: BATCH_BYTES_MAX,
+        })
     };
     let mut copied = first_headers(&mut clusters.target, places.iter().filter_map(of_mirror)).await;
 
@@ -139,7 +143,8 @@ async fn compare_last_batches(
     let of_source = |place| {
         let (mirror, source) = extents_of(place)?;
         let offset = mirror.end - 1;
-        let bytes_max = i32::try_from(copied.get(&place.key())?.as_ref().ok()?.size_bytes()).unwrap_or(i32::MAX);
+        let bytes_max =
+            i32::try_from(copied.get(&place.key())?.as_ref().ok()?.size_bytes()).unwrap_or(i32::MAX);
         (source.start..source.end).contains(&offset).then_some(Wanted { place, offset, bytes_max })
     };
     let mut original = first_headers(&mut clusters.source, places.iter().filter_map(of_source)).await;

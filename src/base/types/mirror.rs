@@ -69,7 +69,7 @@ pub enum StopCause {
     TombstonesMayBeLost,
     /// The batch of the source at the offset is damaged, or has a format that cannot be converted.
     Unreadable,
-    /// The batch of the source at the offset is larger than the mirror's `segment.bytes`.
+    /// A batch of the source from the offset on is larger than the mirror's `segment.bytes`.
     TooLarge,
 }
 
@@ -178,7 +178,8 @@ impl fmt::Display for Stop {
             ),
             StopCause::Truncated => write!(
                 f,
-                "the source was truncated: it has lost the offsets {source_offset} to {}, which the mirror has",
+                "the source was truncated: it has lost the offsets {source_offset} to {}, which the \
+                 mirror has",
                 mirror_end - 1
             ),
             StopCause::Diverged => write!(
@@ -189,8 +190,8 @@ impl fmt::Display for Stop {
             ),
             StopCause::MarkerMayBeLost => write!(
                 f,
-                "the source deleted the offsets {mirror_end} to {} before they were copied, and they may have \
-                 had the marker of a transaction that is open in the mirror",
+                "the source deleted the offsets {mirror_end} to {} before they were copied, and they may \
+                 have had the marker of a transaction that is open in the mirror",
                 source_offset - 1
             ),
             StopCause::TombstonesMayBeLost => write!(
@@ -203,7 +204,7 @@ impl fmt::Display for Stop {
                 "the source's batch at offset {source_offset} has a wrong checksum or an unknown format"
             ),
             StopCause::TooLarge => {
-                write!(f, "the source's batch at offset {source_offset} is larger than segment.bytes")
+                write!(f, "a batch of the source from offset {source_offset} on is larger than segment.bytes")
             }
         }
     }

@@ -1,16 +1,20 @@
-//! What the supervisor remembers of one mirror between its rounds. It does no I/O.
+//! What the supervisor remembers of one mirror between its rounds, and what it decides from that. It does no
+//! I/O, and its callers pass in the time.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_admin::client::incomplete::may_pass;
+use ketcd_admin::client::no_leader;
+use ketcd_admin::client::offsets::ByPartition;
 use ketcd_admin::prelude::*;
 use ketcd_base::types::Millis;
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop};
 
 use super::cursor::Cursor;
 use super::job::{Ending, Job, Route, SharedTopic};
+use crate::clusters::Mirror;
 use crate::inspect::Inspection;
 use crate::verdict::Verdict;
 
@@ -18,24 +22,120 @@ use crate::verdict::Verdict;
 const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause before a stopped partition is inspected again.
 const STOPPED_PAUSE: Duration = Duration::from_secs(30);
-/// A failure that may pass is reported only after this time, because each change of a leader causes one.
+/// A failure is reported only after this time, because each change of a leader causes a short one.
 const QUIET_FAILURE: Duration = Duration::from_secs(5);
+/// The time in a mark is renewed rarely, because each renewal is a write to etcd.
+const RENEWAL_PAUSE_MS: i64 = 300_000;
+const RENEWAL_PAUSE_PER_TOPIC_MS: i64 = 2_000;
+const RENEWAL_PAUSE_MIN_MS: i64 = 2_000;
 
-/// The copy of one topic.
+/// The copy of one topic. Dropping it ends its jobs.
 #[derive(Debug, Default)]
 pub struct TopicCopy {
     pub shared: Arc<SharedTopic>,
     /// Warnings about the settings of the source's topic. It is `None` until the settings were read.
     pub setting_warnings: Option<Vec<Error>>,
-    pub partitions: BTreeMap<i32, PartitionCopy>,
+    partitions: BTreeMap<i32, PartitionCopy>,
 }
 
 impl TopicCopy {
-    /// The time as of which all partitions are in sync, if all are being copied.
-    pub fn synced_ms(&self) -> Option<Millis> {
-        let of_partition = |copy: &PartitionCopy| Some(copy.job.as_ref()?.cursor.lock().synced_ms());
-        // `None` is less than any time.
-        self.partitions.values().map(of_partition).min().flatten()
+    /// The latest job of each partition, which may have ended.
+    pub fn jobs(&self) -> impl Iterator<Item = (i32, Option<&Arc<Job>>)> {
+        self.partitions.iter().map(|(index, copy)| (*index, copy.job.as_ref()))
+    }
+
+    /// Takes note of the jobs that have ended or have a new route, among the first `partitions` of `mirror`.
+    /// Returns the changes that the mark needs.
+    pub fn review(
+        &mut self,
+        mirror: &Mirror,
+        partitions: usize,
+        routes: &ByPartition<Route>,
+        now: Duration,
+    ) -> Vec<MirrorChange> {
+        let mut changes = Vec::new();
+        for index in (0..).take(partitions) {
+            let route = routes.get(&(mirror.name.clone(), index));
+            changes.extend(self.partitions.entry(index).or_default().review(index, route, &mirror.mark, now));
+        }
+        changes
+    }
+
+    /// Returns the change that renews the time in `mark`, if that is due for one of this many `topics`. The
+    /// mark of a compacted topic is renewed sooner, because a restart takes its age for time spent behind.
+    pub fn renewal(&self, mark: &MirrorMark, topics: usize) -> Option<MirrorChange> {
+        let topics = i64::try_from(topics).unwrap_or(i64::MAX);
+        let usual_ms = RENEWAL_PAUSE_MS.max(RENEWAL_PAUSE_PER_TOPIC_MS.saturating_mul(topics));
+        let retention_ms = self.shared.tombstone_retention_ms.lock().unwrap_or(i64::MAX);
+        let pause_ms = (retention_ms / 4).clamp(RENEWAL_PAUSE_MIN_MS, usual_ms);
+
+        let at_ms = synced_ms(self.jobs().map(|(_, job)| job))?;
+        (at_ms - mark.synced_ms >= pause_ms).then_some(MirrorChange::Synced { at_ms })
+    }
+
+    /// Whether `partition` needs an inspection at the time `now`.
+    pub fn is_due(&self, partition: i32, now: Duration) -> bool {
+        self.partitions.get(&partition).and_then(PartitionCopy::inspect_at).is_some_and(|at| at <= now)
+    }
+
+    /// When the next partition needs an inspection.
+    pub fn next_inspection(&self) -> Option<Duration> {
+        self.partitions.values().filter_map(PartitionCopy::inspect_at).min()
+    }
+
+    /// Takes the `inspections` of this mirror. Returns the changes that its mark needs, and the partitions that
+    /// may continue once the mark has these changes.
+    pub fn inspected(
+        &mut self,
+        mirror: &Mirror,
+        inspections: &mut ByPartition<Outcome<Inspection>>,
+        now: Duration,
+    ) -> (Vec<MirrorChange>, Vec<(i32, Inspection)>) {
+        let mut changes = Vec::new();
+        let mut continuing = Vec::new();
+        for (&partition, copy) in &mut self.partitions {
+            match inspections.remove(&(mirror.name.clone(), partition)) {
+                None => {}
+                Some(Err(error)) => copy.fail(error, now),
+                Some(Ok(Inspection { verdict: Verdict::Stop(stop), .. })) => {
+                    changes.extend(copy.stop(partition, stop, &mirror.mark, now));
+                }
+                Some(Ok(inspection)) => {
+                    if let Verdict::Lost(offsets) = &inspection.verdict {
+                        changes.push(MirrorChange::Lost { partition, offsets: offsets.clone() });
+                    }
+                    continuing.push((partition, inspection));
+                }
+            }
+        }
+        (changes, continuing)
+    }
+
+    /// Begins a job for an inspected partition, which the caller hands to a lane. A partition without a `route`
+    /// fails instead.
+    pub fn begin(
+        &mut self,
+        mirror: &Mirror,
+        (partition, inspection): (i32, Inspection),
+        route: Option<Route>,
+        now: Duration,
+    ) -> Option<Arc<Job>> {
+        let copy = self.partitions.get_mut(&partition)?;
+        let Some(route) = route else {
+            copy.fail(no_leader(&mirror.name, partition), now);
+            return None;
+        };
+
+        let cursor =
+            Cursor::new(inspection.mirror, inspection.source, copy.synced_ms(&inspection, &mirror.mark));
+        let job = Arc::new(Job::new(Arc::clone(&self.shared), &mirror.mark, route, cursor));
+        copy.job = Some(Arc::clone(&job));
+        copy.is_copying = true;
+        Some(job)
+    }
+
+    pub fn fail(&mut self, partition: i32, error: Error, now: Duration) {
+        self.partitions.entry(partition).or_default().fail(error, now);
     }
 
     /// Returns one problem for all partitions of `topic` whose failure has lasted until `now`.
@@ -57,19 +157,25 @@ impl TopicCopy {
 
 impl Drop for TopicCopy {
     fn drop(&mut self) {
-        for job in self.partitions.values().filter_map(|copy| copy.job.as_ref()) {
+        for job in self.jobs().filter_map(|(_, job)| job) {
             job.end(Ending::Recalled);
         }
     }
 }
 
+/// The time as of which all partitions with these `jobs` are in sync. It is unknown if one has no job yet.
+pub fn synced_ms<'a>(jobs: impl Iterator<Item = Option<&'a Arc<Job>>>) -> Option<Millis> {
+    // `None` is less than any time.
+    jobs.map(|job| Some(job?.cursor.lock().synced_ms())).min().flatten()
+}
+
 /// The copy of one partition.
 #[derive(Debug, Default)]
-pub struct PartitionCopy {
+struct PartitionCopy {
     /// The latest job. It is kept after its end, because it knows the last lag.
-    pub job: Option<Arc<Job>>,
-    /// Whether the end of `job` was taken into account.
-    has_noted_ending: bool,
+    job: Option<Arc<Job>>,
+    /// Whether `job` was still running at the last review.
+    is_copying: bool,
     failure: Option<Failure>,
     inspect_at: Duration,
 }
@@ -84,27 +190,29 @@ struct Failure {
 }
 
 impl PartitionCopy {
-    /// Compares the job with the current `route` and with the `mark`, at the time `now`. Returns the change
-    /// that the mark needs for `partition`.
-    pub fn review(
+    /// Compares the job with the current `route` and with the `mark`. Returns the change that the mark needs.
+    fn review(
         &mut self,
         partition: i32,
         route: Option<&Route>,
         mark: &MirrorMark,
         now: Duration,
     ) -> Option<MirrorChange> {
-        let job = Arc::clone(self.job.as_ref().filter(|_| !self.has_noted_ending)?);
+        if !self.is_copying {
+            return None;
+        }
+        let job = self.job.as_ref()?;
         if route != Some(&job.route) {
             // A new leader may lack records, on either side.
             job.end(Ending::Recalled);
         }
 
         let ending = job.ending();
-        self.has_noted_ending = ending.is_some();
         let cursor = job.cursor.lock().clone();
-        let is_past = |end| cursor.mirror_end() > end || (cursor.lag() == 0 && ending.is_none());
-        self.failure.take_if(|failure| is_past(failure.mirror_end));
-        let is_resumed = mark.stopped.get(&partition).is_some_and(|stop| is_past(stop.mirror_end));
+        self.is_copying = ending.is_none();
+        let has_got_past = |end| cursor.mirror_end() > end || (cursor.lag() == 0 && ending.is_none());
+        self.failure.take_if(|failure| has_got_past(failure.mirror_end));
+        let is_resumed = mark.stopped.get(&partition).is_some_and(|stop| has_got_past(stop.mirror_end));
 
         match ending {
             Some(Ending::Stopped(stop)) => return self.stop(partition, stop, mark, now),
@@ -115,42 +223,23 @@ impl PartitionCopy {
     }
 
     /// When the partition needs an inspection, or `None` while it is being copied.
-    pub fn inspect_at(&self) -> Option<Duration> {
-        (self.job.is_none() || self.has_noted_ending).then_some(self.inspect_at)
+    fn inspect_at(&self) -> Option<Duration> {
+        (!self.is_copying).then_some(self.inspect_at)
     }
 
-    /// Returns the change that the mark needs after an inspection. The copy may go on if this leaves
-    /// `inspection` with another verdict than a stop, and the mark has been changed.
-    pub fn inspected(
-        &mut self,
-        partition: i32,
-        inspection: &Inspection,
-        mark: &MirrorMark,
-        now: Duration,
-    ) -> Option<MirrorChange> {
-        match &inspection.verdict {
-            Verdict::Continue => None,
-            Verdict::Lost(offsets) => Some(MirrorChange::Lost { partition, offsets: offsets.clone() }),
-            Verdict::Stop(stop) => self.stop(partition, *stop, mark, now),
+    /// The time as of which the partition is in sync. The last job knows a later time than the mark, unless the
+    /// mirror has lost records since.
+    fn synced_ms(&self, inspection: &Inspection, mark: &MirrorMark) -> Millis {
+        let last = self.job.as_ref().map(|job| job.cursor.lock().clone());
+        match last {
+            Some(cursor) if cursor.mirror_end() <= inspection.mirror.end => {
+                cursor.synced_ms().max(mark.synced_ms)
+            }
+            _ => mark.synced_ms,
         }
     }
 
-    /// Begins a job, which the caller hands to a lane.
-    pub fn begin(&mut self, job: Job) -> Arc<Job> {
-        self.has_noted_ending = false;
-        Arc::clone(self.job.insert(Arc::new(job)))
-    }
-
-    /// The cursor with which a job continues after `inspection`.
-    pub fn cursor_after(&self, inspection: &Inspection, mark: &MirrorMark) -> Cursor {
-        // The last job knows a later time than the mark, unless the mirror has lost records since.
-        let known = self.job.as_ref().map(|job| job.cursor.lock().clone());
-        let known = known.filter(|cursor| cursor.mirror_end() <= inspection.mirror.end);
-        let synced_ms = known.map_or(mark.synced_ms, |cursor| cursor.synced_ms().max(mark.synced_ms));
-        Cursor::new(inspection.mirror, inspection.source, synced_ms)
-    }
-
-    pub fn fail(&mut self, error: Error, now: Duration) {
+    fn fail(&mut self, error: Error, now: Duration) {
         let since = self.failure.as_ref().map_or(now, |failure| failure.since);
         let mirror_end = self.job.as_ref().map_or(0, |job| job.cursor.lock().mirror_end());
         self.failure = Some(Failure { since, mirror_end, error });

@@ -151,8 +151,8 @@ fn check_created(result: &create_topics_response::CreatableTopicResult) -> Outco
     check("the target refuses", result.error_code, result.error_message.as_deref())
 }
 
-/// Adds partitions to the mirror `name` until it has as many as `original`.
-pub async fn extend(target: &mut Cluster, name: &str, original: &MetadataResponseTopic) -> Outcome {
-    let total = i32::try_from(original.partitions.len()).unwrap_or(i32::MAX);
+/// Adds partitions to the mirror `name` until it has `total`.
+pub async fn extend(target: &mut Cluster, name: &str, total: usize) -> Outcome {
+    let total = i32::try_from(total).unwrap_or(i32::MAX);
     Ok(topics::extend(&mut target.first, name, total, false).await?)
 }

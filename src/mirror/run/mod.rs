@@ -12,6 +12,7 @@ mod lane;
 mod lanes;
 mod progress;
 mod reporter;
+mod round;
 mod supervisor;
 
 use std::collections::BTreeSet;
@@ -25,7 +26,7 @@ use self::lanes::Lanes;
 pub use self::progress::{Progress, TopicProgress};
 pub use self::reporter::Event;
 use self::reporter::Reporter;
-use self::supervisor::{Supervisor, times};
+use self::supervisor::Supervisor;
 use crate::clusters::Clusters;
 use crate::groups;
 use crate::selection::Selection;
@@ -131,4 +132,8 @@ async fn copy_groups(
         }),
     };
     Ok((names.len(), Vec::from_iter(problem)))
+}
+
+fn times(duration: Duration, factor: usize) -> Duration {
+    duration.saturating_mul(u32::try_from(factor).unwrap_or(u32::MAX))
 }

@@ -8,7 +8,7 @@ use ketcd_base::types::Millis;
 use ketcd_base::types::mirror::MirrorMark;
 use parking_lot::Mutex;
 
-use super::copy::TopicCopy;
+use super::copy::{TopicCopy, synced_ms};
 use super::job::{Job, SharedTopic};
 use crate::groups::Ends;
 
@@ -50,14 +50,14 @@ pub(super) struct Published {
 
 impl Published {
     pub fn new(mark: MirrorMark, copy: &TopicCopy) -> Self {
-        let jobs = copy.partitions.iter().map(|(index, copy)| (*index, copy.job.clone())).collect();
+        let jobs = copy.jobs().map(|(index, job)| (index, job.cloned())).collect();
         Self { mark, shared: Arc::clone(&copy.shared), jobs }
     }
 
     fn progress(&self, topic: &str) -> TopicProgress {
         let unstopped = self.jobs.iter().filter(|(index, _)| !self.mark.stopped.contains_key(index));
         let is_running = |job: &Option<Arc<Job>>| job.as_ref().is_some_and(|job| job.is_running());
-        let synced_ms = |job: &Option<Arc<Job>>| Some(job.as_ref()?.cursor.lock().synced_ms());
+        let synced_ms = synced_ms(self.jobs.iter().map(|(_, job)| job.as_ref()));
         TopicProgress {
             topic: topic.to_owned(),
             partitions: self.jobs.len(),
@@ -67,13 +67,7 @@ impl Published {
             lost: self.mark.lost.values().flatten().map(|offsets| offsets.end - offsets.start).sum(),
             copied_bytes: self.shared.copied_bytes.load(Ordering::Relaxed),
             copied_records: self.shared.copied_records.load(Ordering::Relaxed),
-            synced_ms: self
-                .jobs
-                .iter()
-                .map(|(_, job)| synced_ms(job))
-                .min()
-                .flatten()
-                .unwrap_or(self.mark.synced_ms),
+            synced_ms: synced_ms.unwrap_or(self.mark.synced_ms),
         }
     }
 }

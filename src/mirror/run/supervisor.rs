@@ -4,38 +4,33 @@
 //! each partition without a running job, writes what it finds into the marks, and only then begins new jobs.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::client::{address_of, no_leader};
+use ketcd_admin::client::offsets::{ByPartition, END, Isolation};
 use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::MirrorChange;
 use ketcd_base::types::{Clock, TopicId};
 
 use super::copy::TopicCopy;
-use super::job::{Job, Route};
+use super::job::Ending;
 use super::lanes::Lanes;
 use super::progress::{Progress, Published};
 use super::reporter::{Event, Reporter};
-use super::{RunOptions, creation};
-use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics};
-use crate::fetch::Place;
+use super::round::Round;
+use super::{RunOptions, creation, times};
+use crate::clusters::{Clusters, Mirror, Original, loss};
 use crate::inspect::{Inspection, inspect};
 use crate::settings;
 use crate::verdict::Verdict;
 
-/// The pauses between rounds grow with the metadata that a round reads, to spare a large source.
+/// The pauses grow with the metadata that is read, to spare a large source.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
 const ROUND_PAUSE_PER_PARTITION: Duration = Duration::from_millis(1);
 /// The shortest pause, which applies while partitions wait for an inspection.
 const ROUND_PAUSE_MIN: Duration = Duration::from_millis(200);
-const SETTINGS_PAUSE: Duration = Duration::from_secs(5);
-const SETTINGS_PAUSE_PER_TOPIC: Duration = Duration::from_millis(50);
-/// The time in a mark is renewed rarely, because each renewal is a write to etcd.
-const SYNCED_PAUSE_MS: i64 = 300_000;
-const SYNCED_PAUSE_PER_TOPIC_MS: i64 = 2_000;
-const SYNCED_PAUSE_MIN_MS: i64 = 2_000;
+/// The pause between two thorough rounds, which also compare the settings and the ends of all mirrors.
+const THOROUGH_PAUSE: Duration = Duration::from_secs(5);
+const THOROUGH_PAUSE_PER_TOPIC: Duration = Duration::from_millis(50);
 
 pub struct Supervisor<'a> {
     clusters: Clusters,
@@ -46,21 +41,11 @@ pub struct Supervisor<'a> {
     clock: Clock,
     /// By the id of the mirror, so that a mirror that was deleted and created again begins anew.
     copies: BTreeMap<TopicId, TopicCopy>,
-    /// The ordinary topics of the target that have the name of a chosen topic. The user was told about them.
+    /// The topics that are not copied because their names are taken. The user was told about them.
     left_alone: BTreeSet<String>,
-    settings_due_at: Duration,
+    thorough_round_at: Duration,
+    /// Why settings could not be copied since the last thorough round began.
     setting_problems: Vec<Error>,
-}
-
-/// What one round has read, and what it has found wrong so far.
-struct Round {
-    source: SourceTopics,
-    /// The chosen mirrors whose source has a topic of their name.
-    mirrors: Vec<Mirror>,
-    routes: ByPartition<Route>,
-    problems: Vec<Error>,
-    /// The metadata was changed, so the next round follows at once.
-    has_changed: bool,
 }
 
 impl<'a> Supervisor<'a> {
@@ -80,7 +65,7 @@ impl<'a> Supervisor<'a> {
             clock: Clock::system(),
             copies: BTreeMap::new(),
             left_alone: BTreeSet::new(),
-            settings_due_at: Duration::ZERO,
+            thorough_round_at: Duration::ZERO,
             setting_problems: Vec::new(),
         }
     }
@@ -104,68 +89,49 @@ impl<'a> Supervisor<'a> {
 
     /// Returns the pause before the next round.
     async fn round(&mut self) -> Outcome<Duration> {
-        let mut round = self.read_topics().await?;
-        self.copies.retain(|id, _| round.mirrors.iter().any(|mirror| mirror.id() == *id));
+        let mut round = Round::read(&mut self.clusters, &self.options.topics).await?;
+        self.forget_what_is_gone(&round);
+        self.create_mirrors(&mut round).await?;
         self.add_partitions(&mut round).await;
-        self.copy_settings(&mut round).await?;
 
-        let due = self.review_jobs(&mut round).await;
-        let mut inspections = inspect(&mut self.clusters, &round.source, &due).await;
-        self.resume(&mut round, &mut inspections).await;
+        let is_thorough = self.clock.elapsed() >= self.thorough_round_at;
+        if is_thorough {
+            let pause = THOROUGH_PAUSE + times(THOROUGH_PAUSE_PER_TOPIC, round.mirrors.len());
+            self.thorough_round_at = self.clock.elapsed() + pause;
+            self.setting_problems.clear();
+            self.recall_shortened(&round).await;
+        }
+        self.copy_settings(&round, is_thorough).await?;
 
-        let pause = if round.has_changed { Duration::ZERO } else { self.pause_after(&round) };
+        self.review_jobs(&mut round).await;
+        let due = self.due_for_inspection(&round);
+        let inspections = inspect(&mut self.clusters, &round.source, &due).await;
+        self.resume(&mut round, inspections).await;
+
+        let pause = self.pause_after(&round);
         self.report(round);
         Ok(pause)
     }
 
-    /// Reads the topics of both clusters, and creates the mirrors that are missing. The next round finds them.
-    async fn read_topics(&mut self) -> Outcome<Round> {
-        let chosen = &self.options.topics;
-        let source = SourceTopics::read(&mut self.clusters.source).await?;
-        let target = TargetTopics::read(&mut self.clusters.target, &|name| chosen.has(name)).await?;
-        let source_addresses = addresses(&self.clusters.source);
-        let target_addresses = addresses(&self.clusters.target);
-        self.lanes.keep_only(source_addresses.values());
+    /// Ends the jobs of the mirrors that were promoted or deleted, and the lanes of the brokers that have left.
+    fn forget_what_is_gone(&mut self, round: &Round) {
+        let ids: BTreeSet<TopicId> = round.mirrors.iter().map(Mirror::id).collect();
+        self.copies.retain(|id, _| ids.contains(id));
+        self.lanes.keep_only(round.source_addresses.values());
 
-        let mut missing: BTreeMap<_, _> = source.topics.iter().filter(|(name, _)| chosen.has(name)).collect();
-        self.leave_alone(target.ordinary.iter().filter(|name| missing.remove(name).is_some()));
-        for name in target.mirrors.iter().map(|mirror| &mirror.name).chain(target.unknown.keys()) {
-            missing.remove(name);
-        }
-        let missing: Vec<_> = missing.into_values().filter(|it| !it.partitions.is_empty()).cloned().collect();
-
-        let problems = target.unknown.into_values().collect();
-        let mut round =
-            Round { source, mirrors: Vec::new(), routes: BTreeMap::new(), problems, has_changed: false };
-        for mirror in target.mirrors {
-            match round.source.original_of(&mirror) {
-                Original::Found(original) => {
-                    round.routes.extend(routes(original, &source_addresses, &mirror, &target_addresses));
-                    round.mirrors.push(mirror);
-                }
-                Original::Recreated => round.mirrors.push(mirror),
-                Original::Missing => round.problems.push(mirror.missing_in_source()),
-                Original::InOtherCluster => round.problems.push(mirror.of_other_cluster(&round.source)),
-            }
-        }
-        self.create(&missing, &mut round).await?;
-        Ok(round)
-    }
-
-    fn leave_alone<'n>(&mut self, names: impl Iterator<Item = &'n String>) {
-        let names: BTreeSet<String> = names.cloned().collect();
-        for name in names.difference(&self.left_alone) {
+        for name in round.taken.difference(&self.left_alone) {
             let note = format!("{name}: not copied, because the target's topic was promoted or is no mirror");
             self.reporter.tell(Event::Note(note));
         }
-        self.left_alone = names;
+        self.left_alone.clone_from(&round.taken);
     }
 
-    async fn create(&mut self, originals: &[MetadataResponseTopic], round: &mut Round) -> Outcome {
+    /// Creates the mirrors that are missing. The next round finds them.
+    async fn create_mirrors(&mut self, round: &mut Round) -> Outcome {
         let factor = self.options.replication_factor;
-        let outcomes =
-            creation::create_mirrors(&mut self.clusters, &round.source.cluster_id, originals, factor);
-        for (name, outcome) in outcomes.await? {
+        let created =
+            creation::create_mirrors(&mut self.clusters, &round.source.cluster_id, &round.missing, factor);
+        for (name, outcome) in created.await? {
             match outcome {
                 Ok(()) => {
                     round.has_changed = true;
@@ -181,40 +147,51 @@ impl<'a> Supervisor<'a> {
     }
 
     async fn add_partitions(&mut self, round: &mut Round) {
-        for mirror in &round.mirrors {
-            let Original::Found(original) = round.source.original_of(mirror) else { continue };
+        let mut outcomes = Vec::new();
+        for (mirror, original) in round.with_originals() {
             let total = original.partitions.len();
-            if total <= mirror.topic.partitions.len() {
-                continue;
+            if total > mirror.topic.partitions.len() {
+                let added = creation::extend(&mut self.clusters.target, &mirror.name, total).await;
+                outcomes
+                    .push(added.map(|()| format!("{}: the mirror now has {total} partitions", mirror.name)));
             }
+        }
 
-            match creation::extend(&mut self.clusters.target, &mirror.name, original).await {
-                Ok(()) => {
+        for outcome in outcomes {
+            match outcome {
+                Ok(note) => {
                     round.has_changed = true;
-                    self.reporter
-                        .tell(Event::Note(format!("{}: the mirror now has {total} partitions", mirror.name)));
+                    self.reporter.tell(Event::Note(note));
                 }
                 Err(error) => round.problems.push(error),
             }
         }
     }
 
-    /// Copies the settings of all mirrors when that is due, and the settings of a new mirror at once.
-    async fn copy_settings(&mut self, round: &mut Round) -> Outcome {
-        let now = self.clock.elapsed();
-        let is_due = now >= self.settings_due_at;
-        let was_read =
-            |mirror: &Mirror| self.copies.get(&mirror.id()).is_some_and(|it| it.setting_warnings.is_some());
-        let found =
-            round.mirrors.iter().filter(|it| matches!(round.source.original_of(it), Original::Found(_)));
-        let mirrors: Vec<&Mirror> = found.filter(|mirror| is_due || !was_read(mirror)).collect();
-        if is_due {
-            self.setting_problems.clear();
-            self.settings_due_at = now + SETTINGS_PAUSE + times(SETTINGS_PAUSE_PER_TOPIC, mirrors.len());
-        }
+    /// Ends the jobs whose mirror has lost acknowledged records, for example in a restore from a snapshot. The
+    /// next Produce request would show that too, but the partition may be idle.
+    async fn recall_shortened(&mut self, round: &Round) {
+        // ORDER: the jobs go on during the request, so their ends are taken before it.
+        let jobs = self.copies.values().flat_map(TopicCopy::jobs).filter_map(|(_, job)| job);
+        let acknowledged: Vec<_> = jobs.map(|job| (job, job.cursor.lock().mirror_end())).collect();
+        let topics: Vec<_> = round.mirrors.iter().map(|mirror| mirror.topic.clone()).collect();
+        let ends = self.clusters.target.offsets_of(&topics, END, Isolation::ReadUncommitted).await;
 
+        for (job, acknowledged) in acknowledged {
+            if matches!(ends.get(&job.route.target.key()), Some(Ok(end)) if *end < acknowledged) {
+                job.end(Ending::Recalled);
+            }
+        }
+    }
+
+    /// Copies the settings of the mirrors that are new to this process, or of all mirrors in a thorough round.
+    async fn copy_settings(&mut self, round: &Round, is_thorough: bool) -> Outcome {
+        let mirrors = round.with_originals().map(|(mirror, _)| mirror);
+        let mirrors: Vec<&Mirror> =
+            mirrors.filter(|mirror| is_thorough || !self.has_settings(mirror)).collect();
         let names: Vec<&str> = mirrors.iter().map(|mirror| mirror.name.as_str()).collect();
         let read = settings::copy(&mut self.clusters, &names, &mut self.setting_problems).await?;
+
         for mirror in mirrors {
             let Some(settings) = read.get(&mirror.name) else { continue };
             let copy = self.copies.entry(mirror.id()).or_default();
@@ -224,36 +201,40 @@ impl<'a> Supervisor<'a> {
         Ok(())
     }
 
-    /// Takes note of the jobs that have ended, and renews the time in the marks. Returns the mirrors with only
-    /// the partitions that need an inspection now.
-    async fn review_jobs(&mut self, round: &mut Round) -> Vec<Mirror> {
-        let now = self.clock.elapsed();
-        let topics = i64::try_from(round.mirrors.len()).unwrap_or(i64::MAX);
-        let mut due = Vec::new();
+    fn has_settings(&self, mirror: &Mirror) -> bool {
+        self.copies.get(&mirror.id()).is_some_and(|copy| copy.setting_warnings.is_some())
+    }
+
+    /// Takes note of the jobs that have ended, and renews the time in the marks.
+    async fn review_jobs(&mut self, round: &mut Round) {
+        let topics = round.mirrors.len();
         for mirror in &mut round.mirrors {
-            let copy = self.copies.entry(mirror.id()).or_default();
-            let mut changes = Vec::from_iter(renewal(copy, mirror, topics));
-            for index in copied_partitions(&round.source, mirror) {
-                let route = round.routes.get(&(mirror.name.clone(), index));
-                changes.extend(copy.partitions.entry(index).or_default().review(
-                    index,
-                    route,
-                    &mirror.mark,
-                    now,
-                ));
-            }
-            if let Err(error) = change_mark(&mut self.clusters.target, mirror, changes).await {
-                round.problems.push(error);
+            let mut partitions = mirror.topic.partitions.len();
+            if let Original::Found(original) = round.source.original_of(mirror) {
+                // An operator may have added partitions that the source lacks.
+                partitions = partitions.min(original.partitions.len());
             }
 
+            let copy = self.copies.entry(mirror.id()).or_default();
+            let mut changes = copy.review(mirror, partitions, &round.routes, self.clock.elapsed());
+            changes.extend(copy.renewal(&mirror.mark, topics));
+            round.problems.extend(change_mark(&mut self.clusters.target, mirror, &changes).await.err());
+        }
+    }
+
+    /// Returns the mirrors with only the partitions that need an inspection now.
+    fn due_for_inspection(&self, round: &Round) -> Vec<Mirror> {
+        let now = self.clock.elapsed();
+        let mut due = Vec::new();
+        for mirror in &round.mirrors {
             // Without the source's settings, a job could not tell whether it may miss tombstones.
             let is_recreated = matches!(round.source.original_of(mirror), Original::Recreated);
-            let is_due = |index| {
-                copy.partitions.get(&index).and_then(|it| it.inspect_at()).is_some_and(|at| at <= now)
-            };
-            let mut part = mirror.clone();
-            part.topic.partitions.retain(|partition| is_due(partition.partition_index));
-            if !part.topic.partitions.is_empty() && (copy.setting_warnings.is_some() || is_recreated) {
+            let is_ready = is_recreated || self.has_settings(mirror);
+            let Some(copy) = self.copies.get(&mirror.id()) else { continue };
+
+            if is_ready && copy.next_inspection().is_some_and(|at| at <= now) {
+                let mut part = mirror.clone();
+                part.topic.partitions.retain(|partition| copy.is_due(partition.partition_index, now));
                 due.push(part);
             }
         }
@@ -261,55 +242,40 @@ impl<'a> Supervisor<'a> {
     }
 
     /// Writes the losses and stops that `inspections` show into the marks, and begins the other partitions.
-    async fn resume(&mut self, round: &mut Round, inspections: &mut ByPartition<Outcome<Inspection>>) {
+    async fn resume(&mut self, round: &mut Round, mut inspections: ByPartition<Outcome<Inspection>>) {
         let now = self.clock.elapsed();
         for mirror in &mut round.mirrors {
             let Some(copy) = self.copies.get_mut(&mirror.id()) else { continue };
-            let mut changes = Vec::new();
-            let mut continuing = Vec::new();
-            for (index, partition) in &mut copy.partitions {
-                match inspections.remove(&(mirror.name.clone(), *index)) {
-                    Some(Ok(inspection)) => {
-                        changes.extend(partition.inspected(*index, &inspection, &mirror.mark, now));
-                        if !matches!(inspection.verdict, Verdict::Stop(_)) {
-                            continuing.push((*index, partition, inspection));
-                        }
-                    }
-                    Some(Err(error)) => partition.fail(error, now),
-                    None => {}
-                }
-            }
+            let (changes, continuing) = copy.inspected(mirror, &mut inspections, now);
+            // ORDER: the mark has a loss before a job fills its gap, which would look like compaction later.
+            let changed = change_mark(&mut self.clusters.target, mirror, &changes).await;
 
-            // ORDER: the mark has a loss before a job fills its gap. The gap could not be told from compaction
-            // after a restart.
-            let losses = losses_in(&mirror.name, &changes);
-            let changed = change_mark(&mut self.clusters.target, mirror, changes).await;
-            for (index, partition, inspection) in continuing {
-                let is_unrecorded = changed.is_err() && inspection.verdict != Verdict::Continue;
-                let route = round.routes.remove(&(mirror.name.clone(), index));
-                match (route, &changed) {
-                    (_, Err(error)) if is_unrecorded => partition.fail(error.clone(), now),
-                    (None, _) => partition.fail(no_leader(&mirror.name, index), now),
-                    (Some(route), _) => {
-                        let cursor = partition.cursor_after(&inspection, &mirror.mark);
-                        let job = Job::new(Arc::clone(&copy.shared), &mirror.mark, route, cursor);
-                        self.lanes.start(partition.begin(job));
+            for (partition, inspection) in continuing {
+                if let Verdict::Lost(offsets) = &inspection.verdict {
+                    if let Err(error) = &changed {
+                        copy.fail(partition, error.clone(), now);
+                        continue;
                     }
+                    self.reporter.tell(Event::Problem(loss(&mirror.name, partition, offsets)));
+                }
+                let route = round.routes.remove(&(mirror.name.clone(), partition));
+                if let Some(job) = copy.begin(mirror, (partition, inspection), route, now) {
+                    self.lanes.start(job);
                 }
             }
-            match changed {
-                Ok(()) => losses.into_iter().for_each(|loss| self.reporter.tell(Event::Problem(loss))),
-                Err(error) => round.problems.push(error),
-            }
+            round.problems.extend(changed.err());
         }
     }
 
     fn pause_after(&self, round: &Round) -> Duration {
+        if round.has_changed {
+            return Duration::ZERO;
+        }
         let partitions = round.source.topics.values().map(|topic| topic.partitions.len()).sum();
         let regular = ROUND_PAUSE + times(ROUND_PAUSE_PER_PARTITION, partitions);
 
-        let copies = self.copies.values().filter(|copy| copy.setting_warnings.is_some());
-        let next = copies.flat_map(|copy| copy.partitions.values()).filter_map(|it| it.inspect_at()).min();
+        let ready = self.copies.values().filter(|copy| copy.setting_warnings.is_some());
+        let next = ready.filter_map(TopicCopy::next_inspection).min();
         next.map_or(regular, |at| at.saturating_sub(self.clock.elapsed()).min(regular))
     }
 
@@ -331,69 +297,15 @@ impl<'a> Supervisor<'a> {
     }
 }
 
-/// The address of each broker in the last metadata, by its id.
-fn addresses(cluster: &Cluster) -> BTreeMap<i32, String> {
-    cluster.metadata.brokers.iter().map(|broker| (broker.node_id.0, address_of(broker))).collect()
-}
-
-/// Returns the route of each partition that has a leader in both clusters.
-fn routes(
-    original: &MetadataResponseTopic,
-    source_addresses: &BTreeMap<i32, String>,
-    mirror: &Mirror,
-    target_addresses: &BTreeMap<i32, String>,
-) -> ByPartition<Route> {
-    let mut targets: BTreeMap<_, _> = Place::all_of(&mirror.topic).map(|it| (it.partition, it)).collect();
-    let route = |source: Place| {
-        let target = targets.remove(&source.partition)?;
-        let source_address = source_addresses.get(&source.leader)?.clone();
-        let target_address = target_addresses.get(&target.leader)?.clone();
-        Some((target.key(), Route { source, source_address, target, target_address }))
-    };
-    Place::all_of(original).filter_map(route).collect()
-}
-
-/// The partitions of a mirror that its source has too. An operator may have added others.
-fn copied_partitions(source: &SourceTopics, mirror: &Mirror) -> impl Iterator<Item = i32> + use<> {
-    let of_source = match source.original_of(mirror) {
-        Original::Found(original) => original.partitions.len(),
-        _ => usize::MAX,
-    };
-    (0..).take(mirror.topic.partitions.len().min(of_source))
-}
-
-/// Returns the change that renews the time in the mark, if that is due for one of so many `topics`. The mark
-/// of a compacted topic is renewed sooner, because a restart takes its age for the time spent behind.
-fn renewal(copy: &TopicCopy, mirror: &Mirror, topics: i64) -> Option<MirrorChange> {
-    let usual_ms = SYNCED_PAUSE_MS.max(SYNCED_PAUSE_PER_TOPIC_MS.saturating_mul(topics));
-    let retention_ms = copy.shared.tombstone_retention_ms.lock().unwrap_or(i64::MAX);
-    let pause_ms = (retention_ms / 4).clamp(SYNCED_PAUSE_MIN_MS, usual_ms);
-
-    let at_ms = copy.synced_ms()?;
-    (at_ms - mirror.mark.synced_ms >= pause_ms).then_some(MirrorChange::Synced { at_ms })
-}
-
 /// Writes `changes` to the target, and applies them to the mark in `mirror`.
-async fn change_mark(target: &mut Cluster, mirror: &mut Mirror, changes: Vec<MirrorChange>) -> Outcome {
+async fn change_mark(target: &mut Cluster, mirror: &mut Mirror, changes: &[MirrorChange]) -> Outcome {
     if changes.is_empty() {
         return Ok(());
     }
 
-    mirror.change_mark(target, &changes).await?;
+    mirror.change_mark(target, changes).await?;
     if let Some(changed) = changes.iter().try_fold(mirror.mark.clone(), |mark, change| mark.changed(change)) {
         mirror.mark = changed;
     }
     Ok(())
-}
-
-fn losses_in(topic: &str, changes: &[MirrorChange]) -> Vec<Error> {
-    let describe = |change: &MirrorChange| {
-        let MirrorChange::Lost { partition, offsets } = change else { return None };
-        Some(crate::clusters::loss(topic, *partition, offsets))
-    };
-    changes.iter().filter_map(describe).collect()
-}
-
-pub fn times(duration: Duration, factor: usize) -> Duration {
-    duration.saturating_mul(u32::try_from(factor).unwrap_or(u32::MAX))
 }

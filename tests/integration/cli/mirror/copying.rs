@@ -7,8 +7,8 @@ use harness::{Broker, eventually_blocking};
 use serde_json::json;
 
 use super::{
-    Pair, assert_fails, committed, create_group, open_transaction, records, run, seek, start_copy, wait_for_state,
-    write,
+    Pair, assert_fails, committed, create_group, open_transaction, records, run, seek, start_copy,
+    wait_for_state, write,
 };
 
 fn setting(broker: &Broker, key: &str) -> String {
@@ -55,7 +55,9 @@ fn new_topics_partitions_and_settings_are_followed_and_other_topics_are_left_alo
     run(&pair.source, "topic alter orders -p 3 -c max.message.bytes=4321").ok();
     copy.wait_for_line(0, "orders: the mirror now has 3 partitions");
     wait_for_state(&pair.source, &pair.target, "orders.eu", "in-sync");
-    eventually_blocking("the setting is copied", || setting(&pair.target, "max.message.bytes").starts_with("4"));
+    eventually_blocking("the setting is copied", || {
+        setting(&pair.target, "max.message.bytes").starts_with("4")
+    });
 
     let mirrors = pair.mirror("status -o plain").ok();
     let names: Vec<_> = mirrors.lines().filter_map(|line| line.split('\t').next()).collect();
@@ -156,7 +158,10 @@ fn command_refuses_to_start_with_a_wrong_source_or_target() {
     let pair = Pair::start();
     assert_fails(run(&pair.target, "mirror run"), "the source is not named");
     assert_fails(pair.mirror("run --topics *"), "is not a regular expression");
-    assert_fails(run(&pair.source, &format!("mirror run --from {}", pair.source.bootstrap())), "the same cluster");
+    assert_fails(
+        run(&pair.source, &format!("mirror run --from {}", pair.source.bootstrap())),
+        "the same cluster",
+    );
 
     run(&pair.target, "cluster features mirror.version=0").ok();
     assert_fails(pair.mirror("run"), "ketcd cluster features mirror.version=1");

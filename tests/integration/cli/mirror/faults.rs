@@ -32,7 +32,10 @@ fn truncated_source_stops_the_partition_also_after_it_has_grown_again() {
     pair.wait_for_state("in-sync");
 
     restore(&mut pair.source);
-    copy.wait_for_line(0, "orders-0 is no longer copied: the source was truncated: it has lost the offsets 1 to 2");
+    copy.wait_for_line(
+        0,
+        "orders-0 is no longer copied: the source was truncated: it has lost the offsets 1 to 2",
+    );
     copy.wait_for_line(0, "ketcd topic delete orders");
     drop(copy);
 
@@ -54,16 +57,17 @@ fn source_that_was_truncated_and_written_again_while_no_copy_ran_is_noticed() {
     let mut pair = Pair::with_source(Broker::start_dev(&[]));
     write(&pair.source, "orders", "a");
     let restore = snapshot(&mut pair.source);
-    write(&pair.source, "orders", "b c");
+    write(&pair.source, "orders", "b");
     pair.copy_once();
 
     restore(&mut pair.source);
-    write(&pair.source, "orders", "x y");
-    write(&pair.source, "orders", "z");
-    let reason = "it has other records than the mirror at the offsets 1 to 2";
-    assert!(pair.wait_for_state("stopped")["partitions"][0]["problem"].as_str().unwrap().contains(reason));
+    write(&pair.source, "orders", "x");
+    write(&pair.source, "orders", "y");
+    let reason = "it has other records than the mirror at the offsets 1 to 1";
+    let status = pair.wait_for_state("stopped");
+    assert!(status["partitions"][0]["problem"].as_str().unwrap().contains(reason), "{status}");
     pair.start_copy(&[]).wait_for_line(0, reason);
-    assert_eq!(records(&pair.target, "orders", ""), "0=a 1=b 2=c");
+    assert_eq!(records(&pair.target, "orders", ""), "0=a 1=b");
 }
 
 #[test]
@@ -120,7 +124,8 @@ fn expiry_stops_a_mirror_whose_open_transaction_may_have_lost_its_marker() {
 #[test]
 fn mirror_that_was_behind_for_longer_than_tombstones_are_kept_stops_at_a_gap() {
     let pair = Pair::with_source(Broker::start_ephemeral(&["--set", "log.cleaner.backoff.ms=50"]));
-    let compacts = "-c cleanup.policy=compact -c delete.retention.ms=1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0";
+    let compacts =
+        "-c cleanup.policy=compact -c delete.retention.ms=1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0";
     run(&pair.source, &format!("topic alter orders {compacts}")).ok();
     write(&pair.source, "orders", "kept:a");
     pair.copy_once();

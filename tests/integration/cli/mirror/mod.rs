@@ -55,7 +55,8 @@ impl Pair {
     /// Waits until both brokers return the same records of `orders`, and returns these.
     fn wait_for_same_records(&self, options: &str) -> String {
         eventually_blocking("both sides have the same records", || {
-            let [original, copy] = [&self.source, &self.target].map(|broker| records(broker, "orders", options));
+            let [original, copy] =
+                [&self.source, &self.target].map(|broker| records(broker, "orders", options));
             if original == copy { Ok(copy) } else { Err(format!("{original}\nand\n{copy}")) }
         })
     }
@@ -80,7 +81,7 @@ fn run(broker: &Broker, words: &str) -> CommandOutput {
     broker.run(&words.split_whitespace().collect::<Vec<_>>())
 }
 
-/// Writes one batch with a record for each word to partition 0. A word may be `KEY:VALUE`.
+/// Writes a record for each word to partition 0. A word may be `KEY:VALUE`.
 fn write(broker: &Broker, topic: &str, words: &str) {
     let keys: &[&str] = if words.contains(':') { &["-k", ":"] } else { &[] };
     let arguments = [&["topic", "produce", topic, "--partition", "0"], keys].concat();

@@ -9,7 +9,8 @@ use super::{Pair, assert_fails, committed, create_group, open_transaction, recor
 
 /// Starts a consumer of `orders` in the group `billing`, and waits until it has read `value`.
 fn start_member(broker: &Broker, value: &str) -> Process {
-    let consume = ["topic", "consume", "orders", "--group", "billing", "--from", "start", "-b", &broker.bootstrap()];
+    let consume =
+        ["topic", "consume", "orders", "--group", "billing", "--from", "start", "-b", &broker.bootstrap()];
     let mut member = Process::new("consumer", program::path(), &consume);
     member.spawn();
     member.wait_for_line(0, value);
@@ -106,9 +107,13 @@ fn promotion_waits_for_a_mirror_that_is_behind_and_gives_up_if_nothing_copies() 
     let pair = Pair::start();
     pair.copy_once();
     write(&pair.source, "orders", "a b");
-    assert_fails(pair.mirror("promote orders"), "orders lacks 2 offsets of the source, and does not catch up");
+    assert_fails(
+        pair.mirror("promote orders"),
+        "orders lacks 2 offsets of the source, and does not catch up",
+    );
 
-    let promote = ["mirror", "promote", "orders", "--from", &pair.source.bootstrap(), "-b", &pair.target.bootstrap()];
+    let promote =
+        ["mirror", "promote", "orders", "--from", &pair.source.bootstrap(), "-b", &pair.target.bootstrap()];
     let mut promotion = Process::new("promote", program::path(), &promote);
     promotion.spawn();
     promotion.wait_for_line(0, "waiting for the mirrors to catch up: lag 2");
@@ -136,7 +141,9 @@ fn forced_promotion_needs_no_source_aborts_its_transactions_and_says_what_may_be
         assert!(promoted.contains(line), "{promoted}");
     }
     write(&pair.target, "orders", "b");
-    eventually_blocking("the marker counts", || records(&pair.target, "orders", "--read-committed") == "1=a 3=b");
+    eventually_blocking("the marker counts", || {
+        records(&pair.target, "orders", "--read-committed") == "1=a 3=b"
+    });
 
     // A repetition must not abort the transactions of the target's own producers.
     open_transaction(&pair.target, "own");
