@@ -26,14 +26,14 @@ nodeSelector: {}
 tolerations: []
 podAnnotations: {}
 
-# For the brokers. etcd has its own below.
+# For the brokers. etcd and the mirror have their own below.
 affinity: {}
 # Empty: over the nodes where possible, and over the zones with spreadOverZones.
 topologySpreadConstraints: []
 # A broker serves for all but 30 s of it while its partitions need it.
 terminationGracePeriodSeconds: 120
 
-# For the brokers and the backup jobs.
+# For the brokers, the backup jobs and the mirror.
 priorityClassName: ""
 # An existing service account, whose identity in the cloud may use the bucket of `tiered`. Empty: the default one.
 serviceAccountName: ""
@@ -212,3 +212,27 @@ backup:
   storage: 5Gi
   # If this is not set, storage.className applies. Empty: the cluster's default. It cannot change after the claim is created.
   # storageClassName: ""
+
+# A Deployment that runs `ketcd mirror run`. It copies topics and the offsets of groups from another Kafka into these brokers, and keeps
+# all offsets: see docs/kubernetes.md#mirror-another-cluster.
+mirror:
+  enabled: false
+  # Brokers of the source: HOST:PORT, or several with commas.
+  from: ""
+  # A secret with client.properties for the source, and with the certificates that this file names. Its folder is /etc/ketcd/source.
+  # Empty: the source has neither TLS nor SASL.
+  fromSecret: ""
+  # Regular expressions that match whole names. If `topics` or `groups` is empty, all are copied but the excluded ones.
+  topics: []
+  excludeTopics: []
+  groups: []
+  excludeGroups: []
+  # Of new mirrors. Without it, a mirror has as many replicas as its source topic, and at least default.replication.factor.
+  # replicationFactor: 3
+  resources:
+    requests:
+      cpu: 100m
+      memory: 128Mi
+    limits:
+      memory: 512Mi
+  affinity: {}

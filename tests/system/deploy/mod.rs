@@ -8,6 +8,7 @@ mod compose;
 mod container;
 mod custom_overlay;
 mod kafka;
+mod mirror;
 mod monitoring;
 mod objects;
 mod rendered;

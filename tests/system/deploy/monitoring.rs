@@ -26,7 +26,7 @@ fn queries(objects: &[Value]) -> Vec<String> {
 }
 
 /// The metric names in a query: words outside of quotes with a known prefix.
-fn metrics(query: &str) -> impl Iterator<Item = &str> {
+pub fn metrics(query: &str) -> impl Iterator<Item = &str> {
     let words = query
         .split('"')
         .step_by(2)
@@ -34,10 +34,11 @@ fn metrics(query: &str) -> impl Iterator<Item = &str> {
     words.filter(|word| ["ketcd_", "etcd_", "process_"].iter().any(|prefix| word.starts_with(prefix)))
 }
 
-fn scrape(address: &str) -> String {
+/// The whole response to a GET request, with its status line.
+pub fn get(address: &str, path: &str) -> String {
     let mut stream = TcpStream::connect(address).unwrap();
     stream.set_read_timeout(Some(TIMEOUT)).unwrap();
-    write!(stream, "GET /metrics HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
+    write!(stream, "GET {path} HTTP/1.1\r\nHost: {address}\r\nConnection: close\r\n\r\n").unwrap();
     let mut text = String::new();
     stream.read_to_string(&mut text).unwrap();
     text
@@ -66,7 +67,7 @@ async fn exported() -> Option<BTreeSet<String>> {
     broker.run(&["topic", "create", "orders"]).ok();
     assert_ne!(broker.run(&["topic", "create", "orders"]).code, 0, "it exists");
     broker.run(&["group", "seek", "billing", "--topic", "orders", "--to-latest", "--yes"]).ok();
-    let text = broker.admin("/metrics").1 + &scrape(&format!("127.0.0.1:{}", etcd.port()));
+    let text = broker.admin("/metrics").1 + &get(&format!("127.0.0.1:{}", etcd.port()), "/metrics");
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     Some(samples.filter_map(|line| line.split(['{', ' ']).next()).map(str::to_owned).collect())
 }
@@ -85,19 +86,20 @@ async fn every_metric_in_alerts_and_dashboard_is_exported() {
 #[test]
 fn promtool_accepts_alerts_and_their_tests_pass() {
     let Some(objects) = overlay("monitoring") else { return };
-    test_alerts(&objects, "tests/system/deploy/alerts.yaml");
+    test_alerts(&objects, "ketcd", "tests/system/deploy/alerts.yaml");
 }
 
 #[test]
 fn alert_of_the_chart_fires_as_long_as_its_own_release_has_no_brokers() {
     let Some(objects) = chart(&example("monitoring")) else { return };
-    test_alerts(&objects.unwrap(), "tests/system/deploy/chart-alerts.yaml");
+    test_alerts(&objects.unwrap(), "ketcd", "tests/system/deploy/chart-alerts.yaml");
 }
 
-fn test_alerts(objects: &[Value], tests: &str) {
+/// Runs a file of promtool's tests on the PrometheusRule `name`.
+pub fn test_alerts(objects: &[Value], name: &str, tests: &str) {
     let Some(promtool) = program("promtool") else { return };
     let folder = harness::directory();
-    let rules = named(objects, "PrometheusRule", "ketcd")["spec"].to_string();
+    let rules = named(objects, "PrometheusRule", name)["spec"].to_string();
     std::fs::write(folder.path().join("rules.yaml"), rules).unwrap();
     std::fs::copy(tests, folder.path().join("alerts.yaml")).unwrap();
     for arguments in [["check", "rules", "rules.yaml"], ["test", "rules", "alerts.yaml"]] {

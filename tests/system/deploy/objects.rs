@@ -4,7 +4,7 @@ use serde_json::Value;
 
 use crate::deploy::rendered::{OVERLAYS, entries, of_kind, overlay};
 
-fn selects(selector: &Value, labels: &Value) -> bool {
+pub fn selects(selector: &Value, labels: &Value) -> bool {
     let selector = selector.as_object().filter(|selector| !selector.is_empty()).expect("a selector");
     selector.iter().all(|(name, value)| labels[name] == *value)
 }

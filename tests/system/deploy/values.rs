@@ -36,6 +36,9 @@ fn helm_refuses_values_that_broker_would_refuse() {
         ("config: {log.segment.bytes: 3 large}", "log.segment.bytes"),
         ("tiered: {url: 's3://key:secret@bucket'}", "url"),
         ("replica: 3", "replica"),
+        ("mirror: {enabled: true}", "mirror.from"),
+        ("mirror: {topics: orders}", "topics"),
+        ("mirror: {replicationFactor: 0}", "replicationFactor"),
         ("adopt: {enabled: true}", "Kafka's user and group"),
         ("extraBootstrapService: ketcd", "has a Service ketcd"),
         ("replicas: three", "replicas"),
@@ -102,7 +105,7 @@ fn all_pods_and_objects_get_placement_labels_and_annotations() {
     let values = "{imagePullSecrets: [{name: registry}], nodeSelector: {pool: kafka}, tolerations: \
         [{key: kafka, operator: Exists}], labels: {team: a}, annotations: {owner: b}, podAnnotations: \
         {mesh: 'no'}, backup: {enabled: true}, monitoring: {enabled: true, labels: {release: prom}}, \
-        networkPolicy: {enabled: true}}";
+        networkPolicy: {enabled: true}, mirror: {enabled: true, from: 'old:9092'}}";
     let Some(rendered) = with_values(values) else { return };
     let objects = rendered.unwrap();
     let mut pods = 0;
@@ -121,7 +124,7 @@ fn all_pods_and_objects_get_placement_labels_and_annotations() {
         assert_eq!(pod["spec"]["tolerations"][0]["key"], "kafka", "{pod}");
         pods += 1;
     }
-    assert_eq!(pods, 5);
+    assert_eq!(pods, 6);
     for kind in ["PodMonitor", "PrometheusRule"] {
         assert_eq!(named(&objects, kind, "ketcd")["metadata"]["labels"]["release"], "prom");
     }
@@ -297,7 +300,7 @@ fn values_of_released_charts_give_the_same_objects_as_the_present_ones() {
         let partial = copy.path().join("partial.yaml");
         let text = "{podSecurityContext: {runAsUser: 1000}, etcd: {resources: {limits: {memory: 2Gi}}}}";
         std::fs::write(&partial, text).unwrap();
-        for values in OVERLAYS.map(example).into_iter().chain([partial]) {
+        for values in OVERLAYS.map(example).into_iter().chain([partial, example("mirror")]) {
             let Some(objects) = chart(&values) else { return };
             assert_eq!(
                 chart_in(copy.path(), &values).unwrap().unwrap(),
@@ -382,6 +385,7 @@ fn notes_warn_of_values_without_effect() {
         ("security: {usersSecret: users}", "security.usersSecret"),
         ("tiered: {region: west}", "tiered.region"),
         ("backup: {keep: 3}", "backup.keep"),
+        ("mirror: {from: 'old:9092'}", "mirror.from"),
         ("monitoring: {labels: {release: prom}}", "monitoring.labels"),
         ("networkPolicy: {monitoringNamespace: prom}", "networkPolicy.monitoringNamespace"),
         ("{spreadOverZones: true, topologySpreadConstraints: [{topologyKey: row}]}", "spreadOverZones"),
@@ -425,8 +429,8 @@ fn notes_of_the_examples_name_a_missing_login_for_etcd_and_no_value_without_effe
 /// Values with which every template gives an object.
 const ALL_OBJECTS: &str = "backup: {enabled: true}, monitoring: {enabled: true}, networkPolicy: \
     {enabled: true}, tiered: {url: 's3://b'}, resourceFiles: {a.yaml: ''}, security: \
-    {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true}, listeners: \
-    [{name: a, port: 9092, type: internal}, \
+    {tlsSecret: tls, usersSecret: users}, config: {etcd.insecure: true}, \
+    mirror: {enabled: true, from: 'old:9092'}, listeners: [{name: a, port: 9092, type: internal}, \
     {name: b, port: 9094, type: gateway, configuration: {bootstrap: {host: b.example.com}, \
     advertisedHostTemplate: 'b{ordinal}.example.com', gateway: {className: traefik}}}]";
 

@@ -53,13 +53,8 @@ spec:
           mountPath: /etc/ketcd/store
           readOnly: true
         {{- end }}
-        {{- /* A mount may be one of a volume that only brokers have. */}}
-        {{- range $mount := .Values.extraVolumeMounts }}
-        {{- range (first $).Values.extraVolumes }}
-        {{- if eq .name $mount.name }}
-        - {{ toJson $mount }}
-        {{- end }}
-        {{- end }}
+        {{- with include "ketcd.extraMounts" . | trim }}
+        {{- . | nindent 8 }}
         {{- end }}
   volumes:
     {{- range $folder, $claim := $claims }}

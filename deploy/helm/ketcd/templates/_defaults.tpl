@@ -9,6 +9,7 @@ podSecurityContext: &user
   fsGroupChangePolicy: OnRootMismatch
   seccompProfile: {type: RuntimeDefault}
 backup: {schedule: "17 * * * *", keep: 48, storage: 5Gi}
+mirror: {resources: {requests: {cpu: 100m, memory: 128Mi}, limits: {memory: 512Mi}}}
 monitoring: {labels: {release: kube-prometheus-stack}}
 networkPolicy: {monitoringNamespace: monitoring}
 etcd:
@@ -25,8 +26,11 @@ defaults that an earlier chart lacks. It also converts quoted booleans, because 
 {{- if not (and (hasKey .Values "extraVolumeMounts") (hasKey .Values "priorityClassName") (hasKey .Values.etcd "joinImage")) }}
 {{- include "ketcd.addMissing" (list .Values (include "ketcd.defaultValues" . | fromYaml)) }}
 {{- end }}
+{{- if not (hasKey (.Values.mirror | default dict) "excludeGroups") }}
+{{- include "ketcd.addMissing" (list .Values (pick (include "ketcd.defaultValues" . | fromYaml) "mirror")) }}
+{{- end }}
 {{- include "ketcd.addMissing" (list .Values (dict "enabled" true)) }}
-{{- range $values := list .Values .Values.adopt .Values.backup .Values.monitoring .Values.networkPolicy .Values.tiered | compact }}
+{{- range $values := list .Values .Values.adopt .Values.backup .Values.mirror .Values.monitoring .Values.networkPolicy .Values.tiered | compact }}
 {{- range $key, $value := pick $values "enabled" "spreadOverZones" "instanceCredentials" }}
 {{- $_ := set $values $key (include "ketcd.isTrue" $value | empty | not) }}
 {{- end }}

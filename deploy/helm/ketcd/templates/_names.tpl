@@ -88,6 +88,17 @@ securityContext:
 {{- concat $all $extra | toYaml }}
 {{- end }}
 
+{{- /* The entries of extraVolumeMounts for a pod that is no broker. It leaves out the mounts of volumes that only brokers have. */ -}}
+{{- define "ketcd.extraMounts" -}}
+{{- range $mount := .Values.extraVolumeMounts }}
+{{- range $.Values.extraVolumes }}
+{{- if eq .name $mount.name }}
+- {{ toJson $mount }}
+{{- end }}
+{{- end }}
+{{- end }}
+{{- end }}
+
 {{- /* The login for the bundled etcd, as the two variables that the list names. */ -}}
 {{- define "ketcd.login" -}}
 {{- range $n, $key := list "user" "password" }}

@@ -26,7 +26,7 @@ WARNING: etcd.endpoints has no effect: config.etcd.endpoints replaces it.
 WARNING: tiered.{{ $key }} has no effect: config.remote.storage.{{ $key }} replaces it.
 {{- end }}
 {{- end }}
-{{- range $section, $values := pick .Values "backup" "monitoring" "networkPolicy" }}
+{{- range $section, $values := pick .Values "backup" "mirror" "monitoring" "networkPolicy" }}
 {{- if not $values.enabled }}
 {{- include "ketcd.unused" (list $section $values (printf "%s.enabled is false" $section)) }}
 {{- end }}

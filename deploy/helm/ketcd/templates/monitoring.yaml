@@ -37,6 +37,7 @@ spec:
       {{- end }}
       {{- end }}
     # Of their etcd.
+    {{- /* The mirror has a port of this name too. */}}
     - port: metrics
 ---
 apiVersion: monitoring.coreos.com/v1

@@ -21,8 +21,9 @@ fn each_alert_is_listed_with_a_link_to_its_repair() {
         ]
     };
 
-    let rules = read("deploy/helm/ketcd/monitoring/rules.yaml");
-    let rows = rules.split("- alert: ").skip(1).map(row);
+    let files =
+        ["rules", "mirror-rules"].map(|name| read(&format!("deploy/helm/ketcd/monitoring/{name}.yaml")));
+    let rows = files.iter().flat_map(|rules| rules.split("- alert: ").skip(1)).map(row);
     let titles = ["alert", "severity", "fires after", "meaning", "repair"];
     assert_generated("docs/health.md", "alerts", &table(titles, rows));
 }
