@@ -1,6 +1,6 @@
 # The targets that measure. The Makefile includes this file, and docs/measurements.md has the results.
 
-.PHONY: measurements bench-failover bench-peers bench-topics bench-tiered bench-instructions
+.PHONY: measurements bench-failover bench-peers bench-topics bench-tiered bench-mirror bench-instructions
 
 # Take all figures of docs/measurements.md, with the program of `make run` (45 minutes of an idle machine).
 measurements: build-needs etcd
@@ -29,6 +29,13 @@ bench-topics: build-needs etcd
 bench-tiered: dist
 	@for peer in kafka s3; do $(SETUP)/$$peer.sh || exit 1; done
 	KETCD_BENCH_BROKER=$(CURDIR)/target/dist/ketcd $(CARGO) bench --locked -p ketcd --bench tiered -- $(RUNS)
+
+# Measure `ketcd mirror run` beside MirrorMaker 2 (disk: ten times the backlog); GB=0.1 is a smaller backlog, ROUNDS=1 is quicker, and
+# BROKER=PATH chooses a build. The benchmark itself only fills and watches brokers, so it is built like a test, without optimisation.
+bench-mirror: build-needs $(if $(BROKER),,dist)
+	@$(SETUP)/kafka.sh
+	KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/dist/ketcd)) KETCD_BENCH_ROUNDS=$(or $(ROUNDS),3) \
+		$(CARGO) test --locked --bench mirror -- $(GB)
 
 # Count the broker's instructions for a request with callgrind.
 bench-instructions: build-needs
