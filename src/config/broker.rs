@@ -191,9 +191,7 @@ pub fn log_dirs(settings: &Settings) -> Vec<PathBuf> {
 
 fn socket_address(settings: &Settings, name: &str, problems: &mut Vec<Problem>) -> Option<SocketAddr> {
     let text = settings.text(name)?;
-    let address = text.replace("localhost:", "127.0.0.1:");
-    let address = if address.starts_with(':') { format!("[::]{address}") } else { address };
-    let address = address.parse::<SocketAddr>().ok();
+    let address = listeners::parse_socket_address(&text);
     if address.is_none() {
         let problem = settings.error(name, &format!("= {text:?} is not an address and a port"));
         problems.push(problem.help(format!("e.g. {name}=127.0.0.1:9192")));

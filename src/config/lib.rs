@@ -43,6 +43,7 @@ pub use describe::{ConfigRow, ConfigSource, Synonym};
 pub use dynamic::{
     CORDONED_LOG_DIRS, Dynamic, KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT, overriding_key,
 };
+pub use listeners::parse_socket_address;
 pub use listeners::{PROTOCOL_MAP, parse_address, protocol_of_listener};
 pub use load::{Config, LoadOptions, inspect, load};
 pub use merge::{Setting, Settings};

@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::Ipv6Addr;
+use std::net::SocketAddr;
 
 use ketcd_security::sasl::listener::SecurityProtocol;
 
@@ -383,4 +384,11 @@ fn inter_broker(
     }
     let protocol = protocol_of(&name);
     Some((name, protocol))
+}
+
+/// Reads the address of an HTTP port. `:PORT` means all addresses of the machine.
+pub fn parse_socket_address(text: &str) -> Option<SocketAddr> {
+    let address = text.replace("localhost:", "127.0.0.1:");
+    let address = if address.starts_with(':') { format!("[::]{address}") } else { address };
+    address.parse().ok()
 }

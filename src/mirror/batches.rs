@@ -2,8 +2,8 @@
 //!
 //! For example, the mirror ends at offset 10, and the source returns the batches 10 to 12 and 20 to 24,
 //! because compaction has removed the offsets between them. The mirror gets three batches: 10 to 12, an empty
-//! batch for 13 to 19, and 20 to 24. The empty batch lets the mirror's leader insist on contiguous offsets, so
-//! a batch that went missing on its way can never pass for a gap of compaction.
+//! batch for 13 to 19, and 20 to 24. The empty batch lets the mirror's leader insist on contiguous offsets,
+//! so a batch that went missing on its way can never pass for a gap of compaction.
 
 use bytes::Bytes;
 use ketcd_base::types::mirror::{MIRRORED_PRODUCER_BIT, Stop, StopCause};

@@ -117,8 +117,8 @@ pub async fn extents(
     topics.iter().flat_map(Place::all_of).map(extent).collect()
 }
 
-/// Compares the last batch of each partition of the mirrors with the source. The result leaves out the mirrors
-/// without records.
+/// Compares the last batch of each partition of the mirrors with the source. The result leaves out the
+/// mirrors without records.
 async fn compare_last_batches(
     clusters: &mut Clusters,
     copies: &[MetadataResponseTopic],

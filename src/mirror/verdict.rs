@@ -35,8 +35,8 @@ pub enum LastBatch {
 }
 
 impl LastBatch {
-    /// Compares the first batches that a fetch at `offset` returns from the mirror and from the source, if the
-    /// source has that offset. Both headers are as a mirror stores them.
+    /// Compares the first batches that a fetch at `offset` returns from the mirror and from the source, if
+    /// the source has that offset. Both headers are as a mirror stores them.
     pub fn compare(offset: i64, mirror: &BatchHeader, source: Option<&BatchHeader>) -> Self {
         if mirror.has_producer_id() && mirror.producer_id & MIRRORED_PRODUCER_BIT == 0 {
             // A producer has written this batch. A restore of etcd has made a promoted topic a mirror again.

@@ -7,13 +7,13 @@ use axum::Router;
 use axum::http::{StatusCode, header};
 use axum::routing::get;
 use ketcd_base::telemetry::exposition::Format;
-use ketcd_base::types::task;
+use ketcd_config::parse_socket_address;
 use ketcd_mirror::run::{Progress, TopicProgress};
+use ketcd_server::http::AdminServer;
 use prometheus_client::collector::Collector;
 use prometheus_client::encoding::{DescriptorEncoder, NoLabelSet, text};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
-use tokio::net::TcpListener;
 
 use crate::prelude::{Error, Outcome};
 
@@ -28,7 +28,9 @@ const TOPIC_METRICS: [TopicMetric; 7] = [
         it.lost as f64
     }),
     ("copied_bytes", MetricType::Counter, "Bytes that this process has copied", |it| it.copied_bytes as f64),
-    ("copied_records", MetricType::Counter, "Records that it has copied", |it| it.copied_records as f64),
+    ("copied_records", MetricType::Counter, "Records that this process has copied", |it| {
+        it.copied_records as f64
+    }),
     (
         "last_sync_timestamp_seconds",
         MetricType::Gauge,
@@ -37,23 +39,21 @@ const TOPIC_METRICS: [TopicMetric; 7] = [
     ),
 ];
 
-/// Listens at `address`, and returns the address that it has bound.
-pub async fn serve(address: &str, progress: Progress) -> Outcome<SocketAddr> {
-    let listener = TcpListener::bind(address).await.map_err(|error| {
-        Error::failure(format!("the metrics cannot be served at {address}: {error}"))
-            .help("--metrics takes a free port with its host, such as 127.0.0.1:9645")
-    })?;
-    let bound = listener.local_addr()?;
+/// Reads the value of `--metrics`.
+pub fn address(text: &str) -> Result<SocketAddr, &'static str> {
+    parse_socket_address(text)
+        .ok_or("write an IP address and a port, such as 127.0.0.1:9645, or :9645 for all")
+}
 
+/// Serves the metrics at `address` until the result is dropped.
+pub fn serve(address: SocketAddr, progress: Progress) -> Outcome<AdminServer> {
     let metrics = move || {
         let content_type = [(header::CONTENT_TYPE, Format::OpenMetrics.content_type())];
         let rendered = render(progress.clone()).map_err(|_| StatusCode::INTERNAL_SERVER_ERROR);
         std::future::ready((content_type, rendered))
     };
     let router = Router::new().route("/metrics", get(metrics)).route("/healthz", get(async || "ok"));
-    // The server handles the errors of its listener itself, so it never returns.
-    task::spawn(async move { drop(axum::serve(listener, router).await) });
-    Ok(bound)
+    AdminServer::start_open("--metrics", address, router).map_err(|error| Error::failure(error.to_string()))
 }
 
 fn render(progress: Progress) -> Result<String, fmt::Error> {

@@ -90,7 +90,7 @@ async fn run_forced(args: &PromoteArgs) -> Outcome {
         output::text(&statuses.iter().map(what_may_be_missing).fold(Screen::default(), std::ops::Add::add))?;
         output::text(&Screen::lines(
             "Groups continue at the offsets that were last copied, so they may read records again.\n\
-             Open transactions are aborted, also if the source has committed them, so exactly-once is not kept.",
+             Open transactions are aborted, even if the source has committed them: exactly-once is not kept.",
         ))?;
         confirm(args.yes, &what)?;
     }

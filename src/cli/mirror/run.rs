@@ -1,6 +1,7 @@
 //! `ketcd mirror run`: its options, and the lines that show its progress.
 
 use std::io::IsTerminal as _;
+use std::net::SocketAddr;
 use std::time::Duration;
 
 use ketcd_base::types::Clock;
@@ -25,7 +26,7 @@ from the source. It keeps no state, so you can stop it and start it again at any
 Examples:
   ketcd mirror run --from old-kafka:9092
   ketcd mirror run --from old-kafka:9093 --from-config old.properties --topics 'orders.*'
-  ketcd mirror run --from old-kafka:9092 --exclude-topics 'tmp-.*' --metrics 0.0.0.0:9645")]
+  ketcd mirror run --from old-kafka:9092 --exclude-topics 'tmp-.*' --metrics :9645")]
 pub struct RunArgs {
     #[command(flatten)]
     source: SourceArgs,
@@ -41,8 +42,8 @@ pub struct RunArgs {
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
     /// Serve /metrics for Prometheus and /healthz at this address
-    #[arg(long, value_name = "HOST:PORT")]
-    metrics: Option<String>,
+    #[arg(long, value_name = "HOST:PORT", value_parser = metrics::address)]
+    metrics: Option<SocketAddr>,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -71,11 +72,11 @@ async fn copy(args: &RunArgs, options: &RunOptions) -> Outcome {
     let for_groups = args.source.connect(&args.connect).await?;
 
     let progress = Progress::default();
-    if let Some(address) = &args.metrics {
-        let bound = metrics::serve(address, progress.clone()).await?;
-        message!("metrics at http://{bound}/metrics");
+    let server = args.metrics.map(|address| metrics::serve(address, progress.clone())).transpose()?;
+    if let Some(server) = &server {
+        message!("metrics at http://{}/metrics", server.address());
     }
-    message!("copying from {} to {}", for_topics.source.address(), for_topics.target.address());
+    message!("ready to copy from {} to {}", for_topics.source.address(), for_topics.target.address());
 
     let tell = |event| match event {
         Event::Note(note) => message!("{note}"),
@@ -146,11 +147,11 @@ impl Totals {
         let millis = u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1);
         let rate = self.bytes.saturating_sub(last.bytes).saturating_mul(1000) / millis;
         let mut line = format!(
-            "{}, {}: lag {}; copied {} records, {} ({}/s)",
+            "{}, {}: lag {}; copied {}, {} ({}/s)",
             count(self.topics, "mirror"),
             count(self.partitions, "partition"),
             self.lag,
-            self.records,
+            count(usize::try_from(self.records).unwrap_or(usize::MAX), "record"),
             output::bytes(self.bytes),
             output::bytes(rate),
         );

@@ -34,8 +34,8 @@ impl AffectedGroups {
         Ok(Self(affected))
     }
 
-    /// Fails if a group has committed since `self` was read. A consumer that assigns its partitions itself, as
-    /// Flink does, is no member of its group, so only its commits show it.
+    /// Fails if a group has committed since `self` was read. A consumer that assigns its partitions itself,
+    /// as Flink does, is no member of its group, so only its commits show it.
     pub fn check_unmoved(&self, later: &Self) -> Outcome {
         let offsets =
             |commits: &ByPartition<Commit>| commits.values().map(|it| it.offset).collect::<Vec<_>>();
@@ -98,8 +98,8 @@ async fn check_target(target: &mut Cluster, group: &str, commits: &ByPartition<C
     for (key @ (topic, partition), commit) in commits {
         let Some(ahead) = current.get(key).filter(|here| here.offset > commit.offset) else { continue };
         return Err(Error::failure(format!(
-            "group {group:?} is further ahead in the target: it has offset {} of {topic}-{partition} there, and \
-             {} at the source",
+            "group {group:?} is further ahead in the target: it has offset {} of {topic}-{partition} \
+             there, and {} at the source",
             ahead.offset, commit.offset
         ))
         .help(format!("to take the source's offsets: ketcd group delete {group} --topic {topic}"))

@@ -1,8 +1,8 @@
 //! The promotion of mirrors whose source is gone.
 //!
-//! No marker will end the transactions that are open in such a mirror, and they would stop every consumer with
-//! `read_committed`. So they are aborted. That happens after the marks are removed, when no further batch of
-//! the source can arrive, and it is repeated for a topic that has no mark any more.
+//! No marker will end the transactions that are open in such a mirror, and they would stop every consumer
+//! with `read_committed`. So they are aborted. That happens after the marks are removed, when no further
+//! batch of the source can arrive, and it is repeated for a topic that has no mark any more.
 
 use futures_util::future::LocalBoxFuture;
 use ketcd_admin::client::no_leader;

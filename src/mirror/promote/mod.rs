@@ -1,8 +1,8 @@
 //! `ketcd mirror promote`: makes mirrors writable.
 //!
 //! A planned promotion checks everything before it changes anything. It then copies the settings and the
-//! offsets of groups a last time, and removes the marks at the very end. So a promotion that is interrupted can
-//! be repeated. [`forced`] is the promotion without a source.
+//! offsets of groups a last time, and removes the marks at the very end. So a promotion that is interrupted
+//! can be repeated. [`forced`] is the promotion without a source.
 
 mod affected_groups;
 pub mod forced;

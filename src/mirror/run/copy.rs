@@ -83,8 +83,8 @@ impl TopicCopy {
         self.partitions.values().filter_map(PartitionCopy::inspect_at).min()
     }
 
-    /// Takes the `inspections` of this mirror. Returns the changes that its mark needs, and the partitions that
-    /// may continue once the mark has these changes.
+    /// Takes the `inspections` of this mirror. Returns the changes that its mark needs, and the partitions
+    /// that may continue once the mark has these changes.
     pub fn inspected(
         &mut self,
         mirror: &Mirror,
@@ -111,8 +111,8 @@ impl TopicCopy {
         (changes, continuing)
     }
 
-    /// Begins a job for an inspected partition, which the caller hands to a lane. A partition without a `route`
-    /// fails instead.
+    /// Begins a job for an inspected partition, which the caller hands to a lane. A partition without a
+    /// `route` fails instead.
     pub fn begin(
         &mut self,
         mirror: &Mirror,
@@ -227,8 +227,8 @@ impl PartitionCopy {
         (!self.is_copying).then_some(self.inspect_at)
     }
 
-    /// The time as of which the partition is in sync. The last job knows a later time than the mark, unless the
-    /// mirror has lost records since.
+    /// The time as of which the partition is in sync. The last job knows a later time than the mark, unless
+    /// the mirror has lost records since.
     fn synced_ms(&self, inspection: &Inspection, mark: &MirrorMark) -> Millis {
         let last = self.job.as_ref().map(|job| job.cursor.lock().clone());
         match last {

@@ -20,7 +20,8 @@ pub struct Cursor {
     source_end: i64,
     /// The mirror has all records that the source had at this time.
     synced_ms: Millis,
-    /// A time, and the end that the source had then. `synced_ms` moves there when the mirror reaches that end.
+    /// A time, and the end that the source had then. `synced_ms` moves there when the mirror reaches that
+    /// end.
     goal: Option<(Millis, i64)>,
     /// Whether the mirror has a record whose tombstone or marker it could miss.
     has_records: bool,

@@ -1,8 +1,8 @@
 //! The copy of one partition between two leaders.
 //!
 //! The supervisor creates a job after an inspection, and hands it to a lane. Either of them may end the job.
-//! A job never continues after that: the next inspection makes a new one. A Produce request of the old job may
-//! still arrive, which is harmless, because the mirror accepts batches only at its end.
+//! A job never continues after that: the next inspection makes a new one. A Produce request of the old job
+//! may still arrive, which is harmless, because the mirror accepts batches only at its end.
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;

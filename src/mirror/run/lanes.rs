@@ -15,8 +15,8 @@ use crate::clusters::Clusters;
 
 /// The sum of the responses that all lanes ask for. Each lane holds about four times its part: two responses,
 /// and the Produce request of one of them.
-const FETCH_BYTES_TOTAL: i32 = 12 << 20;
-const FETCH_BYTES_OF_LANE: std::ops::RangeInclusive<i32> = 1 << 20..=6 << 20;
+const FETCH_BYTES_TOTAL: i32 = 9 << 20;
+const FETCH_BYTES_OF_LANE: std::ops::RangeInclusive<i32> = 1 << 20..=4 << 20;
 
 pub struct Lanes {
     options: LaneOptions,

@@ -1,8 +1,8 @@
 //! `ketcd mirror run`: copies topics and the offsets of groups until it is dropped.
 //!
 //! Three kinds of tasks share one thread, and each has its own connections, so that a slow one holds up no
-//! other. The [`supervisor`] follows the metadata, a [`lane`] for each broker of the source moves the batches,
-//! and [`follow_groups`] copies committed offsets.
+//! other. The [`supervisor`] follows the metadata, a [`lane`] for each broker of the source moves the
+//! batches, and [`follow_groups`] copies committed offsets.
 
 mod copy;
 mod creation;
@@ -110,7 +110,8 @@ async fn copy_groups(
     for group in &names {
         if let Err(error) = groups::raise(clusters, group, &ends).await {
             if may_pass(&error) {
-                // A cluster with a gap does not wait for a coordinator again, so the other groups get their turn.
+                // A cluster with a gap does not wait for a coordinator again, so the other groups get their
+                // turn.
                 let _ = clusters.source.gaps.note::<()>(Err(error.clone()));
                 let _ = clusters.target.gaps.note::<()>(Err(error.clone()));
             }

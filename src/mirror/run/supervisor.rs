@@ -113,7 +113,8 @@ impl<'a> Supervisor<'a> {
         Ok(pause)
     }
 
-    /// Ends the jobs of the mirrors that were promoted or deleted, and the lanes of the brokers that have left.
+    /// Ends the jobs of the mirrors that were promoted or deleted, and the lanes of the brokers that have
+    /// left.
     fn forget_what_is_gone(&mut self, round: &Round) {
         let ids: BTreeSet<TopicId> = round.mirrors.iter().map(Mirror::id).collect();
         self.copies.retain(|id, _| ids.contains(id));
@@ -168,8 +169,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Ends the jobs whose mirror has lost acknowledged records, for example in a restore from a snapshot. The
-    /// next Produce request would show that too, but the partition may be idle.
+    /// Ends the jobs whose mirror has lost acknowledged records, for example in a restore from a snapshot.
+    /// The next Produce request would show that too, but the partition may be idle.
     async fn recall_shortened(&mut self, round: &Round) {
         // ORDER: the jobs go on during the request, so their ends are taken before it.
         let jobs = self.copies.values().flat_map(TopicCopy::jobs).filter_map(|(_, job)| job);
@@ -184,7 +185,8 @@ impl<'a> Supervisor<'a> {
         }
     }
 
-    /// Copies the settings of the mirrors that are new to this process, or of all mirrors in a thorough round.
+    /// Copies the settings of the mirrors that are new to this process, or of all mirrors in a thorough
+    /// round.
     async fn copy_settings(&mut self, round: &Round, is_thorough: bool) -> Outcome {
         let mirrors = round.with_originals().map(|(mirror, _)| mirror);
         let mirrors: Vec<&Mirror> =

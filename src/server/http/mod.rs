@@ -21,6 +21,8 @@ use ketcd_base::telemetry::metrics;
 use ketcd_base::types::task;
 use ketcd_base::types::text::printable;
 use ketcd_protocol::apis;
+use ketcd_security::tls::Tls;
+use rustls::ServerConfig;
 use serde::Serialize;
 use tokio::net::TcpListener;
 use tokio::sync::Semaphore;
@@ -122,7 +124,23 @@ impl AdminServer {
         web_ui: Router,
         access: AdminAccess,
     ) -> Result<Self, ServerError> {
-        let refused = |(address, error)| listener::refused(&"admin.listen".into(), address, error);
+        let tls = access.tls.clone();
+        Self::serve("admin.listen", address, tls, router(source, web_ui, access))
+    }
+
+    /// Listens on `address` and serves only `routes`, to everyone, for a process that is no broker. Errors
+    /// name the `option` from which the address comes.
+    pub fn start_open(option: &str, address: SocketAddr, routes: Router) -> Result<Self, ServerError> {
+        Self::serve(option, address, None, routes)
+    }
+
+    fn serve(
+        name: &str,
+        address: SocketAddr,
+        tls: Option<Arc<Tls<ServerConfig>>>,
+        routes: Router,
+    ) -> Result<Self, ServerError> {
+        let refused = |(address, error)| listener::refused(&name.into(), address, error);
         let listener = listener::open(address, BACKLOG).map_err(refused)?;
         let address = listener.local_addr().map_err(|error| refused((address, error)))?;
         let listener = TcpListener::from_std(listener).map_err(|error| refused((address, error)))?;
@@ -130,8 +148,7 @@ impl AdminServer {
         let sockets = Sockets { listener, on_ipv6: on_ipv6.and_then(Result::ok) };
 
         let stop = CancellationToken::new();
-        let tls = access.tls.clone();
-        let task = task::spawn(access::serve(sockets, tls, router(source, web_ui, access), stop.clone()));
+        let task = task::spawn(access::serve(sockets, tls, routes, stop.clone()));
         Ok(Self { address, stop, task })
     }
 

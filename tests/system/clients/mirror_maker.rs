@@ -51,8 +51,8 @@ fn properties(from: &Broker, to: &Broker) -> String {
         DOCUMENT.split("```properties mm2.properties\n").nth(1).and_then(|rest| rest.split("```").next());
     let mut text = block.expect("the document has it").to_owned();
     for (documented, here) in [
-        ("kafka-1:9092,kafka-2:9092,kafka-3:9092", from.bootstrap()),
-        ("ketcd-1:9092,ketcd-2:9092,ketcd-3:9092", to.bootstrap()),
+        ("ketcd-1:9092,ketcd-2:9092,ketcd-3:9092", from.bootstrap()),
+        ("kafka-1:9092,kafka-2:9092,kafka-3:9092", to.bootstrap()),
         ("\nreplication.factor = 3\n", "\nreplication.factor = 1\n".to_owned()),
     ] {
         assert!(text.contains(documented), "the document has {documented:?}");

@@ -21,7 +21,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          runbook: docs/kubernetes.md#mirror-another-cluster
+          runbook: docs/failures.md#a-mirror-has-stopped
           summary: "{{ $value }} partitions of the mirror {{ $labels.topic }} are no longer copied"
           description: "`ketcd mirror status` names them, and says what to do."
       - alert: KetcdMirrorLostOffsets
@@ -30,7 +30,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook: docs/kubernetes.md#mirror-another-cluster
+          runbook: docs/mirror.md#when-something-is-wrong
           summary: "The mirror {{ $labels.topic }} lacks {{ $value }} offsets, which the source deleted before they were copied"
           description: "`ketcd mirror status` names the partitions and the offsets."
       - alert: KetcdMirrorBehind
@@ -42,7 +42,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook: docs/kubernetes.md#mirror-another-cluster
+          runbook: docs/mirror.md#when-something-is-wrong
           summary: "The mirror {{ $labels.topic }} has not been in sync with its source for at least 10 minutes"
           description: "`ketcd mirror status` shows the lag, and the output of `ketcd mirror run` shows outages and errors."
       # A topic whose mirror cannot be created has no samples of its own, and neither has a group.
@@ -53,6 +53,6 @@ groups:
         labels:
           severity: warning
         annotations:
-          runbook: docs/kubernetes.md#mirror-another-cluster
+          runbook: docs/mirror.md#when-something-is-wrong
           summary: "The mirror command of {{ $labels.job }} has {{ $value }} lasting problems"
           description: "The warnings in the output of `ketcd mirror run` say what to do."

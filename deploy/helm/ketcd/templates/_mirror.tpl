@@ -10,7 +10,7 @@ app.kubernetes.io/instance: {{ include "ketcd.fullname" . }}
 {{- $listener := first .Values.listeners }}
 {{- $target := printf "%s-bootstrap.%s:%v" (include "ketcd.listenerPrefix" (list . $listener)) .Release.Namespace $listener.port }}
 {{- $from := required "mirror.from: name the brokers of the source, as HOST:PORT" $mirror.from }}
-{{- $arguments := list "mirror" "run" "-b" $target "--metrics=0.0.0.0:9192" (print "--from=" $from) }}
+{{- $arguments := list "mirror" "run" "-b" $target "--metrics=:9192" (print "--from=" $from) }}
 {{- if $mirror.fromSecret }}
 {{- $arguments = append $arguments "--from-config=/etc/ketcd/source/client.properties" }}
 {{- end }}

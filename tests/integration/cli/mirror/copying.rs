@@ -32,7 +32,8 @@ fn mirror_has_the_offsets_of_a_source_that_begins_later_and_follows_its_log_star
     assert_eq!(pair.wait_for_same_records(""), "4=e");
 
     let expected = json!([{
-        "partition": 0, "state": "in-sync", "mirror_end": 5, "source_end": 5, "lag": 0, "lost": [], "problem": null
+        "partition": 0, "state": "in-sync", "mirror_end": 5, "source_end": 5, "lag": 0,
+        "lost": [], "problem": null
     }]);
     assert_eq!(pair.wait_for_state("in-sync")["partitions"], expected);
     assert_eq!(copy.lines_with(0, "warning"), 0, "{}", copy.output());

@@ -109,7 +109,7 @@ fn container_copies_between_secured_clusters_and_serves_its_probes_and_the_metri
     }
     source.run_with(&["topic", "produce", "orders"], "first\n").ok();
 
-    let listener = format!("0.0.0.0:{}", container["ports"][0]["containerPort"]);
+    let listener = format!("--metrics=:{}", container["ports"][0]["containerPort"]);
     let addresses = [
         ("old:9092", from.address()),
         ("ketcd-bootstrap.ketcd:9092", to.address()),

@@ -50,7 +50,7 @@ fn values_become_the_arguments_of_the_command() {
         "run",
         "-b",
         "ketcd-bootstrap.ketcd:9093",
-        "--metrics=0.0.0.0:9192",
+        "--metrics=:9192",
         "--from=old:9092",
         "--from-config=/etc/ketcd/source/client.properties",
         "--exclude-groups=h",
