@@ -14,8 +14,8 @@ use crate::prelude::*;
 const FIRST_SCREEN: &str = "\
 {name} {version}: a Kafka broker whose cluster metadata lives in etcd
 Usage: {usage}
-Run a broker
-  dev, broker   with an embedded etcd and a web UI for development; in a cluster
+  dev      run one broker with an embedded etcd and a web UI, for development
+  broker   run a broker of a cluster
 Use a cluster of ketcd or Apache Kafka
   topic    create, list, describe, alter, delete, reassign, produce, consume
   group    list, describe, lag, seek, delete

@@ -1,8 +1,7 @@
 //! Parses and checks `listeners` and `advertised.listeners`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::net::Ipv6Addr;
-use std::net::SocketAddr;
+use std::net::{Ipv6Addr, SocketAddr};
 
 use ketcd_security::sasl::listener::SecurityProtocol;
 

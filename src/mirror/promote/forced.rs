@@ -48,7 +48,7 @@ async fn abort_all(target: &mut Cluster, name: &str, aborted: &mut Vec<OpenTrans
     let mut open = open_in(target, &topic).await?;
     open.retain(|transaction| transaction.producer_id & MIRRORED_PRODUCER_BIT != 0);
     for transaction in open {
-        abort(target, &transaction).await?;
+        abort(target, &transaction).await.map_err(temporary_if_still_read_only)?;
         aborted.push(transaction);
     }
 
@@ -56,4 +56,12 @@ async fn abort_all(target: &mut Cluster, name: &str, aborted: &mut Vec<OpenTrans
         Some(leaderless) => Err(no_leader(name, leaderless.partition_index)),
         None => Ok(()),
     }
+}
+
+/// A leader refuses the marker until it has applied the promotion to its log.
+fn temporary_if_still_read_only(error: Error) -> Error {
+    if error.cause.contains(ErrorCode::PolicyViolation.name()) {
+        return Error { kind: ErrorKind::Temporary, ..error };
+    }
+    error
 }

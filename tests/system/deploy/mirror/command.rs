@@ -113,7 +113,7 @@ fn container_copies_between_secured_clusters_and_serves_its_probes_and_the_metri
     let addresses = [
         ("old:9092", from.address()),
         ("ketcd-bootstrap.ketcd:9092", to.address()),
-        (&listener, port.address()),
+        (&listener, format!("--metrics={}", port.address())),
     ];
     let mut process = node.start(container, &addresses);
 
