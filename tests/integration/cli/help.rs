@@ -29,7 +29,7 @@ fn missing_command_prints_help_on_stderr_and_exits_with_2() {
     let ended = run(&[]);
     assert_eq!(ended.code, 2);
     assert!(ended.stdout.is_empty());
-    assert!(ended.stderr.contains("Run a broker"), "{}", ended.stderr);
+    assert!(ended.stderr.contains("Usage: ketcd <COMMAND>"), "{}", ended.stderr);
 }
 
 #[test]
