@@ -66,6 +66,9 @@ Examples:
 
 Notes on stderr say what is left out, such as internal topics and passwords.")]
 pub struct ExportArgs {
+    /// Leave out the topics, for a cluster that gets them from `ketcd mirror run`
+    #[arg(long)]
+    no_topics: bool,
     #[command(flatten)]
     connect: ConnectArgs,
 }
@@ -275,7 +278,11 @@ fn summary(plan: &Plan, dry_run: bool) -> Outcome {
 
 /// Runs `ketcd export`.
 pub async fn export(args: ExportArgs) -> Outcome {
-    let present = Current::read(&mut connect(&args.connect).await?.first, None).await?;
+    let mut present = Current::read(&mut connect(&args.connect).await?.first, None).await?;
+    if args.no_topics {
+        present.topics.clear();
+    }
+
     export::left_out(&present).iter().for_each(|what| remark("note", &format!("left out: {what}")));
     let text = export::export(present).map_err(|why| Error::new(ErrorKind::Internal, why))?;
     if text.is_empty() {

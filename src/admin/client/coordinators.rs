@@ -114,9 +114,17 @@ impl Cluster {
     async fn check_leaders(&mut self, kind: Kind) -> Outcome {
         let topic = kind.topic();
         // The topic may not exist yet, and a client needs no permission for it.
-        let described =
-            if self.may_describe(ResourceType::Topic, topic) { self.topic(topic).await.ok() } else { None };
-        let partitions = described.map(|topic| topic.partitions).unwrap_or_default();
+        if !self.may_describe(ResourceType::Topic, topic) || self.hidden_coordinator_topics.contains(&kind) {
+            return Ok(());
+        }
+        let Ok(metadata) = self.refresh(Some(&[topic]), false).await else { return Ok(()) };
+        let Some(described) = metadata.topics.first() else { return Ok(()) };
+        if described.error_code == ErrorCode::TopicAuthorizationFailed.code() {
+            self.hidden_coordinator_topics.insert(kind);
+            return Ok(());
+        }
+
+        let partitions = &described.partitions;
         let leaderless = partitions.iter().filter(|partition| partition.leader_id.0 < 0).count();
         if leaderless == 0 {
             return Ok(());

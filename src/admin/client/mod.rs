@@ -68,6 +68,9 @@ pub struct Cluster {
     pub metadata: MetadataResponse,
     /// The coordinators of groups and transactional ids, as last found.
     coordinators: BTreeMap<(coordinators::Kind, String), i32>,
+    /// The kinds of coordinators whose topic the user may not describe. The broker logs each denial, so it is
+    /// not asked again.
+    hidden_coordinator_topics: BTreeSet<coordinators::Kind>,
     /// `isolation.level`, for the ends of partitions and for records.
     pub isolation: Isolation,
     /// What is missing in the result so far.
@@ -106,6 +109,7 @@ impl Cluster {
             first_may_be_silent: false,
             metadata: MetadataResponse::default(),
             coordinators: BTreeMap::new(),
+            hidden_coordinator_topics: BTreeSet::new(),
             isolation: Isolation::default(),
             gaps: Gaps::default(),
             permissions: None,
@@ -119,6 +123,7 @@ impl Cluster {
         self.permissions = permissions;
         self.metadata = MetadataResponse::default();
         self.coordinators.clear();
+        self.hidden_coordinator_topics.clear();
         self.gaps = Gaps::default();
         self.peers.retain(|_, peer| peer.closed().now_or_never().is_none());
     }

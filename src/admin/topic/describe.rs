@@ -10,7 +10,7 @@ use ketcd_config::value::is_true;
 use ketcd_metadata::tiers::ENABLE;
 
 use super::in_sync::InSyncNeeds;
-use super::mirror::Mirror;
+use super::mirror::DescribedMirror;
 use super::tiers;
 use super::usage::{Usage, UsageQuery, Usages};
 use crate::client::broker_ids;
@@ -27,7 +27,7 @@ pub struct Topic {
     pub partitions: Vec<Partition>,
     pub configs: BTreeMap<String, Option<String>>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub mirror: Option<Mirror>,
+    pub mirror: Option<DescribedMirror>,
 }
 
 #[derive(Debug, Serialize)]
@@ -85,7 +85,7 @@ async fn describe_topic(
     let ends = cluster.known_offsets(std::slice::from_ref(topic), END).await;
     let configs = cluster.describe_configs(&Resource::Topic(name.to_owned())).await;
     let configs = cluster.gaps.note(configs).unwrap_or_default();
-    let mirrors = Mirror::among(cluster, vec![name.clone()]).await;
+    let mirrors = DescribedMirror::among(cluster, vec![name.clone()]).await;
     let mirror = cluster.gaps.note(mirrors).unwrap_or_default().remove(name);
     let is_tiered =
         configs.iter().any(|entry| entry.key == ENABLE && entry.value.as_deref().is_some_and(is_true));

@@ -8,7 +8,7 @@ use ketcd_base::types::ids::encode_uuid;
 use ketcd_client::admin::configs::{self, ConfigValue, Resource};
 
 use super::in_sync::{InSyncNeeds, is_under_replicated};
-use super::mirror::Mirror;
+use super::mirror::DescribedMirror;
 use super::usage::{Usage, UsageQuery, Usages};
 use crate::client::offsets::{END, START};
 use crate::prelude::*;
@@ -112,7 +112,7 @@ pub struct ListedTopic {
     #[serde(flatten)]
     pub count: Option<RecordCount>,
     #[serde(skip_serializing_if = "Option::is_none")]
-    pub mirror: Option<Mirror>,
+    pub mirror: Option<DescribedMirror>,
 }
 
 impl ListedTopic {
@@ -158,7 +158,7 @@ pub async fn list(cluster: &mut Cluster, wanted: ListQuery) -> Outcome<Vec<Liste
     let usages = wanted.usage.measure(cluster, &topics).await?;
     let needs = InSyncNeeds::of(cluster, &topics).await;
     let needs = cluster.gaps.note(needs).unwrap_or_default();
-    let mirrors = Mirror::among(cluster, topics.iter().map(name_of).collect()).await;
+    let mirrors = DescribedMirror::among(cluster, topics.iter().map(name_of).collect()).await;
     let mut mirrors = cluster.gaps.note(mirrors).unwrap_or_default();
     let counts = if wanted.records { RecordCount::of_each(cluster, &topics).await } else { Vec::new() };
 

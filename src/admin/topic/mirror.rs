@@ -10,7 +10,7 @@ use crate::prelude::*;
 
 /// A mirror, as `-o json` prints it.
 #[derive(Debug, Serialize)]
-pub struct Mirror {
+pub struct DescribedMirror {
     pub source_cluster_id: String,
     pub source_topic_id: Option<TopicId>,
     /// The mirror has all records that the source had at this time.
@@ -37,7 +37,7 @@ pub struct StoppedPartition {
     pub repair: String,
 }
 
-impl Mirror {
+impl DescribedMirror {
     fn of(topic: &str, mark: MirrorMark) -> Self {
         let lost = mark.lost.into_iter().flat_map(|(partition, ranges)| {
             ranges.into_iter().map(move |range| LostOffsets { partition, start: range.start, end: range.end })

@@ -141,7 +141,7 @@ impl Totals {
     /// Describes the progress, with the rate of the time `since` the `last` line.
     fn line(&self, last: &Self, since: Duration) -> String {
         if self.topics == 0 {
-            return "no mirrors yet: waiting for topics that match".to_owned();
+            return "no topic is being copied yet".to_owned();
         }
 
         let millis = u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1);

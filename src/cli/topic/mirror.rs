@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_admin::topic::mirror::Mirror;
+use ketcd_admin::topic::mirror::DescribedMirror;
 
 use crate::prelude::*;
 
 /// The cell of the column MIRROR OF. Scripts get only the id of the source's cluster.
-pub(super) fn cell(mirror: &Mirror, format: Format) -> String {
+pub(super) fn cell(mirror: &DescribedMirror, format: Format) -> String {
     let source = &mirror.source_cluster_id;
     if mirror.stopped.is_empty() || format == Format::Plain {
         return source.clone();
@@ -16,14 +16,14 @@ pub(super) fn cell(mirror: &Mirror, format: Format) -> String {
 }
 
 /// The line that names the source.
-pub(super) fn source(mirror: &Mirror) -> String {
+pub(super) fn source(mirror: &DescribedMirror) -> String {
     let topic = mirror.source_topic_id.map(|id| format!(", topic id {id}")).unwrap_or_default();
     format!("read-only mirror of cluster {}{topic}", mirror.source_cluster_id)
 }
 
 /// The lost offsets and the stopped partitions, each after an empty line. They are lines and not tables,
 /// because a table would cut the causes at the width of the terminal.
-pub(super) fn problems(mirror: &Mirror) -> Screen {
+pub(super) fn problems(mirror: &DescribedMirror) -> Screen {
     let mut screen = Screen::default();
     if !mirror.lost.is_empty() {
         screen = screen.and("").and("The source deleted these offsets before they were copied:");

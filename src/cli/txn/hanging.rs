@@ -4,7 +4,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ketcd_admin::topic::mirror::Mirror;
+use ketcd_admin::topic::mirror::DescribedMirror;
 use ketcd_base::types::Clock;
 
 use super::open::{OpenTransaction, abort, describe_producers, open_in};
@@ -75,7 +75,7 @@ async fn open_transactions(cluster: &mut Cluster, topics: &[String]) -> Outcome<
 /// Only the coordinators of the source know the open transactions of a mirror, and their markers are copied.
 async fn leave_out_mirrors(cluster: &mut Cluster, open: &mut Vec<OpenTransaction>) -> Outcome {
     let topics: BTreeSet<String> = open.iter().map(|one| one.topic.clone()).collect();
-    let mirrors = Mirror::among(cluster, Vec::from_iter(topics)).await?;
+    let mirrors = DescribedMirror::among(cluster, Vec::from_iter(topics)).await?;
     open.retain(|one| !mirrors.contains_key(&one.topic));
     Ok(())
 }

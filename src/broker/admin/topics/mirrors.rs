@@ -22,7 +22,7 @@ const EVENTS_NAMED_MAX: usize = 5;
 /// The most characters of a parser's error in a response. The error may quote the client's text.
 const REASON_CHARS_MAX: usize = 300;
 
-/// Reads the value of [`MARK_SETTING`] for the new topic `name` with so many `partitions`.
+/// Reads the value of [`MARK_SETTING`] for the new topic `name` with this number of `partitions`.
 pub(super) fn new_mark(
     image: &ClusterImage,
     name: &TopicName,

@@ -181,3 +181,14 @@ fn mirror_of_another_source_is_not_touched() {
     assert_fails(promoted, "--from must name the source of the mirror");
     assert_eq!(records(&pair.target, "orders", ""), "0=a");
 }
+
+#[test]
+fn export_without_topics_moves_quotas_and_leaves_the_names_free_for_mirrors() {
+    let pair = Pair::start();
+    run(&pair.source, "quota set --client-id batch producer_byte_rate=1000").ok();
+    let exported = run(&pair.source, "export --no-topics").ok();
+    pair.target.run_with(&["apply", "-f", "-"], &exported).ok();
+
+    assert!(run(&pair.target, "quota list").ok().contains("batch"));
+    pair.copy_once();
+}
