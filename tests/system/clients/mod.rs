@@ -41,6 +41,7 @@ mod kafka_tools_replicas;
 mod kafka_tools_table;
 mod kafkajs;
 mod kcat;
+mod mirror;
 mod mirror_maker;
 mod sarama;
 mod schema_registry;

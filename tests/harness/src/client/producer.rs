@@ -13,8 +13,8 @@ use super::{
 };
 use crate::{REQUEST_TIMEOUT, TIMEOUT, Wait};
 
-/// The last versions that identify topics by name.
-const PRODUCE_VERSION: i16 = 12;
+/// These versions identify topics by name, and Kafka 3.9 has them too.
+const PRODUCE_VERSION: i16 = 11;
 const FETCH_VERSION: i16 = 12;
 
 /// A new producer id, or the broker's error code.

@@ -1,7 +1,8 @@
 //! `ketcd adopt` takes over the directories of real brokers of Apache Kafka.
 
+pub mod fixture;
+
 mod dead_broker;
-mod fixture;
 mod kraft;
 mod leftovers;
 mod old_formats;

@@ -4,7 +4,9 @@ import threading
 import time
 
 import confluent_kafka
-from confluent_kafka import Consumer, ConsumerGroupTopicPartitions, KafkaException, Producer, TopicPartition
+from confluent_kafka import (
+    OFFSET_BEGINNING, Consumer, ConsumerGroupTopicPartitions, KafkaError, KafkaException, Producer, TopicPartition,
+)
 from confluent_kafka.admin import (
     AdminClient, AlterConfigOpType, ConfigEntry, ConfigResource, NewPartitions, NewTopic, OffsetSpec, ResourceType,
 )
@@ -22,6 +24,11 @@ def result(futures):
         return next(iter(futures.values())).result(TIMEOUT)
     except KafkaException as error:
         raise agent.KafkaCode(error.args[0].code(), error.args[0].str())
+
+
+def seen(message):
+    kind, timestamp = message.timestamp()
+    return agent.seen(message.offset(), timestamp, kind - 1, message.key(), message.value(), message.headers())
 
 
 class Member(members.Member):
@@ -192,14 +199,30 @@ class Client(members.Members, transactions.Transactions):
             for message in consumer.consume(c["count"] - len(records), 0.2):
                 if message.error() is not None:
                     raise agent.KafkaCode(message.error().code(), message.error().str())
-                kind, timestamp = message.timestamp()
-                records.append(
-                    agent.seen(
-                        message.offset(), timestamp, kind - 1, message.key(), message.value(), message.headers()
-                    )
-                )
+                records.append(seen(message))
         consumer.unassign()
         return {"records": records}
+
+    def consume_to_end(self, c):
+        """All records of each partition of a topic, with `read_committed` if `committed` is true."""
+        level = "read_committed" if c["committed"] else "read_uncommitted"
+        settings = {"isolation.level": level, "enable.partition.eof": True, "check.crcs": True, "fetch.wait.max.ms": 10}
+        consumer = Consumer({**self.base, "group.id": "unused", "enable.auto.commit": False, **settings})
+        partitions = [[] for _ in range(self.describe_topic(c)["partitions"])]
+        unfinished = set(range(len(partitions)))
+        consumer.assign([TopicPartition(c["topic"], partition, OFFSET_BEGINNING) for partition in unfinished])
+        while unfinished:
+            message = consumer.poll(TIMEOUT)
+            if message is None:
+                raise TimeoutError(f"the partitions {unfinished} have no end after {TIMEOUT} s")
+            if message.error() is None:
+                partitions[message.partition()].append(seen(message))
+            elif message.error().code() == KafkaError._PARTITION_EOF:
+                unfinished.discard(message.partition())
+            else:
+                raise agent.KafkaCode(message.error().code(), message.error().str())
+        consumer.close()
+        return {"partitions": partitions}
 
     def offsets(self, c):
         low, high = self.consumer().get_watermark_offsets(TopicPartition(c["topic"], c["partition"]), TIMEOUT)

@@ -1,7 +1,7 @@
-"""Lets Kafka 2.8 write the message formats 0 and 1.
+"""Lets a Kafka with ZooKeeper write the message formats 0 and 1.
 
-old_formats.py BOOTSTRAP fill    creates the topics
-old_formats.py BOOTSTRAP read    prints all their records
+old_formats.py BOOTSTRAP fill [REPLICAS]    creates the topics
+old_formats.py BOOTSTRAP read               prints all their records
 """
 
 import sys
@@ -54,11 +54,11 @@ def write(topic, label):
         producer.flush()
 
 
-def fill():
+def fill(replicas="2"):
     admin = AdminClient(CLIENT)
     for topic, (formats, settings) in TOPICS.items():
         settings = {**settings, KEY: VERSIONS[formats[0]], "retention.ms": "-1"}
-        admin.create_topics([NewTopic(topic, 1, 2, config=settings)])[topic].result()
+        admin.create_topics([NewTopic(topic, 1, int(replicas), config=settings)])[topic].result()
         for label, number in enumerate(formats):
             configure(admin, topic, KEY, VERSIONS[number])
             write(topic, label)
@@ -86,4 +86,4 @@ def read():
 
 
 if __name__ == "__main__":
-    {"fill": fill, "read": read}[sys.argv[2]]()
+    {"fill": fill, "read": read}[sys.argv[2]](*sys.argv[3:])

@@ -12,9 +12,9 @@
 //! | `read_numbers` | Reads all partitions from the beginning until it has `count` records, with `read_committed` if `committed` is true. |
 
 pub mod scenarios;
+pub mod streams;
 
 mod copier;
-mod streams;
 mod tools;
 mod versions;
 

@@ -3,7 +3,7 @@
 use harness::{Broker, Weight, skip};
 use serde_json::{Value, json};
 
-use crate::clients::family::Family::Java;
+use crate::clients::family::Family::{self, Java};
 use crate::clients::fixture::Clients;
 
 const DIGITS: usize = 10;
@@ -15,6 +15,41 @@ fn digits_below(end: u64) -> [usize; DIGITS] {
         number.to_string().bytes().for_each(|digit| counts[usize::from(digit - b'0')] += 1);
     }
     counts
+}
+
+/// Reads at least `count` committed records of the topic `counts`, and returns them by digit.
+fn read_counts(clients: &Clients, count: usize) -> Value {
+    let read = json!({
+        "do": "read_numbers", "topic": "counts", "partitions": DIGITS, "committed": true, "count": count,
+    });
+    clients.ask(Java, &read)["numbers"].take()
+}
+
+/// Stops the stream of numbers that `family` writes. Returns how many numbers each partition has got.
+pub fn stop_stream(clients: &Clients, family: Family) -> Vec<u64> {
+    let mut written = clients.ask(family, &json!({"do": "stream_stop"}));
+    assert_eq!(written["failed"], json!([]), "{written}");
+    serde_json::from_value(written["acknowledged"].take()).expect("counts")
+}
+
+/// Waits until the application has counted its input, which is the numbers below each of `ends`. Each digit
+/// must have been counted once.
+pub fn assert_counted(clients: &Clients, ends: &[u64]) {
+    let mut expected = [0; DIGITS];
+    for end in ends {
+        expected.iter_mut().zip(digits_below(*end)).for_each(|(sum, count)| *sum += count);
+    }
+
+    let counts = read_counts(clients, expected.iter().sum());
+    for (digit, last) in expected.into_iter().enumerate() {
+        let counts: Vec<usize> = serde_json::from_value(counts[digit].clone()).expect("numbers");
+        let wrong = counts.iter().zip(1..).find(|(count, expected)| *count != expected);
+        assert!(
+            wrong.is_none() && counts.len() == last,
+            "digit {digit}: {} counts instead of {last}, first difference {wrong:?}",
+            counts.len()
+        );
+    }
 }
 
 /// Streams counts the digits of numbers as a word count does; see `java/Digits.java`. It writes each new
@@ -42,36 +77,14 @@ fn kafka_streams_counts_exactly_once_although_broker_is_killed() {
         Java,
         &json!({"do": "stream_start", "topic": "numbers", "partitions": 3, "pause_ms": 10, "limit": 100}),
     );
-    let read = |count: usize| {
-        let read = json!({
-            "do": "read_numbers", "topic": "counts", "partitions": DIGITS, "committed": true, "count": count,
-        });
-        clients.ask(Java, &read)["numbers"].take()
-    };
-    read(3 * digits_below(100).iter().sum::<usize>());
+    read_counts(&clients, 3 * digits_below(100).iter().sum::<usize>());
 
     // The application runs now, so the kill meets it while it counts the next numbers.
     clients.ask(Java, &json!({"do": "stream_limit", "limit": 1200}));
-    read(2000);
+    read_counts(&clients, 2000);
     broker.kill();
     broker.start();
-    let written = clients.ask(Java, &json!({"do": "stream_stop"}));
-    assert_eq!(written["failed"], json!([]), "{written}");
-
-    let mut expected = [0; DIGITS];
-    for end in written["acknowledged"].as_array().expect("counts").iter().filter_map(Value::as_u64) {
-        expected.iter_mut().zip(digits_below(end)).for_each(|(sum, count)| *sum += count);
-    }
-    let counts = read(expected.iter().sum());
-    for (digit, last) in expected.into_iter().enumerate() {
-        let counts: Vec<usize> = serde_json::from_value(counts[digit].clone()).expect("numbers");
-        let wrong = counts.iter().zip(1..).find(|(count, expected)| *count != expected);
-        assert!(
-            wrong.is_none() && counts.len() == last,
-            "digit {digit}: {} counts instead of {last}, first difference {wrong:?}",
-            counts.len()
-        );
-    }
+    assert_counted(&clients, &stop_stream(&clients, Java));
     let stopped = clients.ask(Java, &json!({"do": "digits_stop"}));
     assert_eq!(stopped, json!({"closed": true, "failed": []}));
 }
