@@ -92,8 +92,8 @@ pub fn mark_after(topic: &TopicValue, changes: &[MirrorChange]) -> Result<Option
     Ok(changed)
 }
 
-/// Checks the mark of a new topic with this number of `partitions`. Its size needs no check, because a string in a
-/// request has at most 32,767 bytes.
+/// Checks the mark of a new topic with this number of `partitions`. Its size needs no check, because a string
+/// in a request has at most 32,767 bytes.
 pub fn check_new_mark(mark: &MirrorMark, partitions: usize) -> Result<(), MarkError> {
     if mark.source_cluster_id.len() > CLUSTER_ID_BYTES_MAX {
         let why = format!("the id of the source's cluster is longer than {CLUSTER_ID_BYTES_MAX} bytes");

@@ -25,6 +25,10 @@ pub struct Lanes {
     new_lanes: mpsc::UnboundedSender<LocalBoxFuture<'static, ()>>,
 }
 
+#[allow(
+    clippy::disallowed_methods,
+    reason = "the queues hold a lane for each broker, and a job for each partition"
+)]
 impl Lanes {
     /// Returns no lanes yet, and the future that runs all later ones.
     pub fn new(clusters: &Clusters) -> (Self, impl Future<Output = ()> + use<>) {
