@@ -141,6 +141,7 @@ impl Reconciler {
             configure(&self.broker, &self.cx.dynamic(image));
         }
         let changed = image.changed_topics(&self.seen);
+        self.broker.admin.mirror_names.observe(&self.seen, image, &changed, self.cx.clock.elapsed());
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
         let mut work = self.remover.delete_topics(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);

@@ -117,6 +117,7 @@ mod tests {
             remaining: remaining.iter().copied().map(BrokerId).collect(),
             undo: None,
             mirror: None,
+            was_mirror: false,
         };
         image.topic_values.insert(id(), Arc::new(value));
         image

@@ -87,6 +87,7 @@ mod tests {
             remaining: (1..=4).map(BrokerId).collect(),
             undo: Some(Box::new(undo)),
             mirror: None,
+            was_mirror: false,
         };
         (1..=4).filter(|id| is_needed_for(image, &topic, BrokerId(*id))).collect()
     }

@@ -20,7 +20,7 @@ use ketcd_broker::controller::rebalance_preview;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::reports::why;
 use ketcd_broker::tiering;
-use ketcd_client::reports::{DAMAGED, DRAIN_PREVIEW, MIRROR, REBALANCE_PREVIEW, TIERS, WHY};
+use ketcd_client::reports::{DAMAGED, DRAIN_PREVIEW, MIRROR, PROMOTED, REBALANCE_PREVIEW, TIERS, WHY};
 use ketcd_config::key::Kind;
 use ketcd_config::{ConfigRow, ConfigSource};
 use ketcd_metadata::image::ConfigEntity;
@@ -99,17 +99,30 @@ async fn describe(
         wanted.map(|row| entry(row, request.include_synonyms, request.include_documentation)).collect();
     let reported = without_keys(context, access, resource).await?;
     entries.extend(reported.into_iter().map(|(name, value)| read_only(name, value)));
-    if resource.resource_type == RESOURCE_TOPIC && is_named(resource, MIRROR.name) {
-        entries.push(mark(context, &resource.resource_name)?);
+    if resource.resource_type == RESOURCE_TOPIC {
+        entries.extend(of_mirror(context, resource)?);
     }
     Ok(entries)
 }
 
-/// The entry with the mark of `topic`, which says whether the topic is a mirror.
-fn mark(context: &RequestContext, topic: &str) -> Result<DescribeConfigsResourceResult, ApiError> {
+/// The requested entries that say whether a topic is a mirror, or was one.
+fn of_mirror(
+    context: &RequestContext,
+    resource: &DescribeConfigsResource,
+) -> Result<Vec<DescribeConfigsResourceResult>, ApiError> {
     let image = context.broker.image();
-    let id = image.topic(topic).ok_or_else(|| not_found(topic))?.id;
-    Ok(read_only(MIRROR.name.to_owned(), MIRROR.encode(&image.mirror(id).cloned())))
+    let name = &resource.resource_name;
+    let id = image.topic(name).ok_or_else(|| not_found(name))?.id;
+
+    let mut entries = Vec::new();
+    if is_named(resource, MIRROR.name) {
+        entries.push(read_only(MIRROR.name.to_owned(), MIRROR.encode(&image.mirror(id).cloned())));
+    }
+    if is_named(resource, PROMOTED.name) {
+        let was_mirror = image.topic_values.get(&id).is_some_and(|value| value.was_mirror);
+        entries.push(read_only(PROMOTED.name.to_owned(), PROMOTED.encode(&was_mirror)));
+    }
+    Ok(entries)
 }
 
 /// The requested loggers of this broker, with their levels as values.

@@ -176,6 +176,7 @@ impl Mirror {
             "{}: the mirror is a copy of cluster {}, but the source is cluster {}",
             self.name, self.mark.source_cluster_id, source.cluster_id
         ))
+        .help("--from must name the source of the mirror")
     }
 }
 
@@ -199,14 +200,27 @@ pub(crate) fn loss(topic: &str, partition: i32, offsets: &Range<i64>) -> Error {
         offsets.start,
         offsets.end - 1
     ))
-    .help("the copy goes on after them; a longer retention at the source gives the mirror more time")
+    .help("the mirror has the later offsets; a longer retention at the source gives the copy more time")
+}
+
+/// Explains that an ordinary topic of the target has the name of a topic that should be copied.
+pub(crate) fn never_mirrored(topic: &str) -> Error {
+    Error::failure(format!(
+        "{topic} is not copied: the target has a topic of this name that never was a mirror"
+    ))
+    .help(format!(
+        "if you do not need its records, stop its clients and delete it: ketcd topic delete {topic}"
+    ))
+    .help("otherwise leave it out with --exclude-topics of `ketcd mirror run`")
 }
 
 /// Some topics of the target.
 #[derive(Debug, Default)]
 pub(crate) struct TargetTopics {
     pub mirrors: Vec<Mirror>,
-    /// The topics that are no mirrors.
+    /// The topics that were mirrors.
+    pub promoted: BTreeSet<String>,
+    /// The topics that never were mirrors.
     pub ordinary: BTreeSet<String>,
     /// The topics whose marks cannot be read.
     pub unknown: BTreeMap<String, Error>,
@@ -229,20 +243,31 @@ impl TargetTopics {
                 Err(error) => drop(found.unknown.insert(name, error.into())),
             }
         }
+
+        found.promoted = mirrors::promoted(&mut target.first, found.ordinary.clone()).await?;
+        found.ordinary.retain(|name| !found.promoted.contains(name));
         Ok(found)
     }
 
-    /// Reads the topics with these names, and fails if one of them is missing or cannot be described.
+    /// The names of all of these topics.
+    pub fn names(&self) -> BTreeSet<&String> {
+        let mirrors = self.mirrors.iter().map(|mirror| &mirror.name);
+        mirrors.chain(&self.promoted).chain(&self.ordinary).chain(self.unknown.keys()).collect()
+    }
+
+    /// Reads the topics with these names, and fails unless each of them is a mirror or was one.
     pub async fn named(target: &mut Cluster, names: &[String]) -> Outcome<Self> {
         let mut found = Self::read(target, &|name| names.iter().any(|named| named == name)).await?;
         if let Some((_, error)) = found.unknown.pop_first() {
             return Err(error);
         }
 
-        let exists = |name: &String| {
-            found.ordinary.contains(name) || found.mirrors.iter().any(|mirror| mirror.name == *name)
-        };
-        if let Some(name) = names.iter().find(|name| !exists(name)) {
+        if let Some(name) = found.ordinary.first() {
+            return Err(never_mirrored(name));
+        }
+
+        let existing = found.names();
+        if let Some(name) = names.iter().find(|name| !existing.contains(name)) {
             return Err(Error::failure(format!("topic {name:?} does not exist"))
                 .at(target.address())
                 .help("list the mirrors: ketcd mirror status"));

@@ -15,7 +15,7 @@
 //! |---|---|
 //! | [`run`], [`status`], [`promote`] | the three commands |
 //! | [`batches`], [`verdict`] | what is appended to a mirror, and whether the copy may go on; no I/O |
-//! | [`clusters`], [`inspect`], [`fetch`] | what both clusters say about their topics and partitions |
+//! | [`clusters`], [`inspect`], [`last_batches`], [`fetch`] | what both clusters say about their topics and partitions |
 //! | [`settings`], [`groups`] | the settings of topics; the committed offsets of groups |
 //! | [`selection`] | the patterns that choose topics and groups |
 //!
@@ -31,6 +31,7 @@ pub mod clusters;
 mod fetch;
 mod groups;
 mod inspect;
+mod last_batches;
 pub mod promote;
 pub mod run;
 pub mod selection;

@@ -10,7 +10,7 @@ use ketcd_admin::prelude::*;
 use ketcd_base::types::Millis;
 use ketcd_base::types::mirror::Stop;
 
-use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, loss};
+use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, loss, never_mirrored};
 use crate::inspect::{Inspection, extents, inspect};
 use crate::verdict::Verdict;
 
@@ -60,27 +60,48 @@ pub struct PartitionStatus {
     stop: Option<Stop>,
 }
 
+/// The status of some mirrors.
+#[derive(Debug)]
+pub struct Status {
+    pub mirrors: Vec<MirrorStatus>,
+    /// Warnings about the source's topics that have no mirror. They are given only with the status of all
+    /// mirrors.
+    pub uncopied: Vec<Error>,
+}
+
 /// Returns the status of the mirrors with these `names`, or of all mirrors, as far as the target knows it.
-pub fn of_target<'a>(
-    target: &'a mut Cluster,
-    names: &'a [String],
-) -> LocalBoxFuture<'a, Outcome<Vec<MirrorStatus>>> {
+pub fn of_target<'a>(target: &'a mut Cluster, names: &'a [String]) -> LocalBoxFuture<'a, Outcome<Status>> {
     Box::pin(async move {
-        let mirrors = chosen_mirrors(target, names).await?;
-        Ok(without_source(target, &mirrors).await.into_iter().zip(&mirrors).map(summary).collect())
+        let mirrors = chosen_topics(target, names).await?.mirrors;
+        let mirrors = without_source(target, &mirrors).await.into_iter().zip(&mirrors).map(summary).collect();
+        Ok(Status { mirrors, uncopied: Vec::new() })
     })
 }
 
 /// Returns the status of the mirrors with these `names`, or of all mirrors, compared with their source.
-pub fn of_both<'a>(
-    clusters: &'a mut Clusters,
-    names: &'a [String],
-) -> LocalBoxFuture<'a, Outcome<Vec<MirrorStatus>>> {
+pub fn of_both<'a>(clusters: &'a mut Clusters, names: &'a [String]) -> LocalBoxFuture<'a, Outcome<Status>> {
     Box::pin(async move {
-        let mirrors = chosen_mirrors(&mut clusters.target, names).await?;
+        let target = chosen_topics(&mut clusters.target, names).await?;
         let source = SourceTopics::read(&mut clusters.source).await?;
-        Ok(compare(clusters, &source, &mirrors).await)
+        let uncopied = if names.is_empty() { uncopied(&source, &target) } else { Vec::new() };
+        Ok(Status { mirrors: compare(clusters, &source, &target.mirrors).await, uncopied })
     })
+}
+
+fn uncopied(source: &SourceTopics, target: &TargetTopics) -> Vec<Error> {
+    let taken = target.ordinary.iter().filter(|name| source.topics.contains_key(*name));
+    let mut warnings: Vec<Error> = taken.map(|name| never_mirrored(name)).collect();
+
+    let existing = target.names();
+    let mut missing = source.topics.keys().filter(|name| !existing.contains(name));
+    if let Some(first) = missing.next() {
+        let topics = words::count_with_first(missing.count() + 1, "topic", first);
+        let warning = Error::failure(format!("the target has no mirror for {topics} of the source"));
+        warnings.push(
+            warning.help("unless its patterns leave a topic out, `ketcd mirror run` prints the reason"),
+        );
+    }
+    warnings
 }
 
 pub(crate) async fn compare(
@@ -94,22 +115,22 @@ pub(crate) async fn compare(
     known.into_iter().zip(mirrors).map(status).collect()
 }
 
-async fn chosen_mirrors(target: &mut Cluster, names: &[String]) -> Outcome<Vec<Mirror>> {
+async fn chosen_topics(target: &mut Cluster, names: &[String]) -> Outcome<TargetTopics> {
     if names.is_empty() {
-        let mut all = TargetTopics::read(target, &|_| true).await?;
+        let all = TargetTopics::read(target, &|_| true).await?;
         // The user sees these topics, but not whether they are mirrors.
-        for error in std::mem::take(&mut all.unknown).into_values() {
-            let _ = target.gaps.note::<()>(Err(error));
+        for error in all.unknown.values() {
+            let _ = target.gaps.note::<()>(Err(error.clone()));
         }
-        return Ok(all.mirrors);
+        return Ok(all);
     }
 
     let named = TargetTopics::named(target, names).await?;
-    match named.ordinary.first() {
+    match named.promoted.first() {
         Some(name) => {
-            Err(Error::failure(format!("topic {name:?} is no mirror: it was promoted, or never was one")))
+            Err(Error::failure(format!("topic {name:?} is no longer a mirror, because it was promoted")))
         }
-        None => Ok(named.mirrors),
+        None => Ok(named),
     }
 }
 
@@ -148,7 +169,10 @@ fn with_source(
 
     let mut problem = None;
     match source.original_of(mirror) {
-        Original::Found(original) => align(&mut partitions, mirror, original.partitions.len()),
+        Original::Found(original) => {
+            problem = added_partitions(mirror, original.partitions.len());
+            align(&mut partitions, mirror, original.partitions.len());
+        }
         Original::Recreated => partitions.iter_mut().for_each(|status| status.source_end = None),
         Original::InOtherCluster => problem = Some(mirror.of_other_cluster(source)),
         Original::Missing => {
@@ -160,6 +184,17 @@ fn with_source(
     let mut status = summary((partitions, mirror));
     status.problems.extend(problem);
     status
+}
+
+/// Warns if an operator has given the mirror more partitions than the number `of_source`.
+fn added_partitions(mirror: &Mirror, of_source: usize) -> Option<Error> {
+    let own = mirror.topic.partitions.len();
+    let cause = format!(
+        "{}: the mirror has {own} partitions and the source has {of_source}, so producers will send a key to \
+         another partition than before",
+        mirror.name
+    );
+    (own > of_source).then(|| Error::failure(cause))
 }
 
 /// Accounts for the partitions that only one side has, when the source's topic has `of_source` partitions.

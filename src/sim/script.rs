@@ -85,6 +85,7 @@ impl World {
             remaining: Vec::new(),
             undo: None,
             mirror: None,
+            was_mirror: false,
         });
         let txn = builders::create_topic(keys(), topic_id(), &value, &brokers, 0);
         let now = self.now;

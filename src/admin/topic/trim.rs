@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use delete_records_response::DeleteRecordsPartitionResult;
 
+use super::mirror::DescribedMirror;
 use crate::prelude::*;
 
 /// In a request, this offset means the high watermark.
@@ -33,12 +34,23 @@ pub async fn empty(cluster: &mut Cluster, name: &str) -> Outcome<Vec<Trimmed>> {
     trim(cluster, &topic, all).await
 }
 
+/// Fails if the topic is a mirror. The broker would refuse with the same error code as for a compacted topic,
+/// and its response has no room for a message.
+pub async fn refuse_mirror(cluster: &mut Cluster, name: &str) -> Outcome {
+    if DescribedMirror::among(cluster, vec![name.to_owned()]).await?.is_empty() {
+        return Ok(());
+    }
+    Err(Error::failure(format!("nothing was deleted, because topic {name:?} is a read-only mirror"))
+        .help("a mirror follows the log start offset of its source, so delete the records there"))
+}
+
 /// Deletes the records of each partition that are before its offset in `starts`.
 pub async fn trim(
     cluster: &mut Cluster,
     topic: &MetadataResponseTopic,
     starts: impl IntoIterator<Item = (i32, i64)>,
 ) -> Outcome<Vec<Trimmed>> {
+    refuse_mirror(cluster, &name_of(topic)).await?;
     let request = |(index, offset)| (index, DeleteRecordsPartition::default().with_offset(offset));
     let results = send(cluster, topic, &starts.into_iter().map(request).collect()).await?;
     results.iter().map(|result| Trimmed::of(cluster, topic, result)).collect()

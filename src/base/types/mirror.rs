@@ -185,7 +185,7 @@ impl fmt::Display for Stop {
             StopCause::Diverged => write!(
                 f,
                 "the source was truncated and written again: it has other records than the mirror at the \
-                 offsets {source_offset} to {}, and perhaps before them",
+                 offsets {source_offset} to {}, and the difference may begin earlier",
                 mirror_end - 1
             ),
             StopCause::MarkerMayBeLost => write!(

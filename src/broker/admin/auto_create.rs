@@ -1,9 +1,13 @@
 //! Limits how many topics clients create by requesting their metadata, per request and per second. A client
-//! that requests more gets the rest when it asks again.
+//! that requests more gets the rest when it asks again. The name of a mirror that was just deleted is not
+//! created in this way at all.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ketcd_base::types::throttle::Throttle;
+use ketcd_base::types::{TopicId, TopicName};
+use ketcd_metadata::image::ClusterImage;
 use parking_lot::Mutex;
 
 /// The most topics that one request creates.
@@ -12,6 +16,8 @@ const REQUEST_MAX: usize = 100;
 const PER_SECOND: f64 = 20.0;
 /// After an idle period, a burst may create as many topics as the rate allows in this time.
 const BURST: Duration = Duration::from_secs(25);
+/// How long the name of a deleted mirror stays free for `ketcd mirror run`.
+const MIRROR_NAME_KEPT: Duration = Duration::from_secs(120);
 
 /// Counts the topics that this broker creates automatically. All requests share it.
 #[derive(Debug, Default)]
@@ -28,6 +34,55 @@ impl AutoCreations {
         created.add(taken as f64, PER_SECOND, now);
         taken
     }
+}
+
+/// The names that clients must not create automatically, because they belong to mirrors. An operator deletes
+/// a mirror to have it copied again. Its consumers would then create an ordinary topic before the command can
+/// create the mirror, and that topic would stay empty.
+///
+/// A name is noted while its mirror still exists, so no request can come between the deletion and the note.
+#[derive(Debug, Default)]
+pub struct MirrorNames(
+    /// Each name has the time at which its mirror was deleted, or `None` while the mirror exists.
+    Mutex<BTreeMap<TopicName, Option<Duration>>>,
+);
+
+impl MirrorNames {
+    /// Takes note of the `changed` topics between two images, at the time `now`.
+    pub fn observe(
+        &self,
+        before: &ClusterImage,
+        image: &ClusterImage,
+        changed: &BTreeSet<TopicId>,
+        now: Duration,
+    ) {
+        let mut names = self.0.lock();
+        let mut has_deletion = false;
+        for id in changed.iter().filter(|id| image.mirror(**id).or(before.mirror(**id)).is_some()) {
+            let Some(topic) = image.topics.get(id).or(before.topics.get(id)) else { continue };
+            let current = image.topic(topic.name.as_str());
+            if current.is_some_and(|current| image.mirror(current.id).is_some()) {
+                names.insert(topic.name.clone(), None);
+            } else if current.is_some() {
+                names.remove(&topic.name);
+            } else if let Some(deleted_at) = names.get_mut(&topic.name) {
+                deleted_at.get_or_insert(now);
+                has_deletion = true;
+            }
+        }
+
+        if has_deletion {
+            names.retain(|_, deleted_at| is_kept(*deleted_at, now));
+        }
+    }
+
+    pub fn has(&self, name: &str, now: Duration) -> bool {
+        self.0.lock().get(name).is_some_and(|deleted_at| is_kept(*deleted_at, now))
+    }
+}
+
+fn is_kept(deleted_at: Option<Duration>, now: Duration) -> bool {
+    deleted_at.is_none_or(|at| now.saturating_sub(at) < MIRROR_NAME_KEPT)
 }
 
 #[cfg(test)]

@@ -20,7 +20,7 @@ use std::sync::Arc;
 
 use ketcd_base::sys::files::lock::ignores_case;
 
-use self::auto_create::AutoCreations;
+use self::auto_create::{AutoCreations, MirrorNames};
 use self::collisions::Collisions;
 use self::topics::replica_limit::ReplicaLimit;
 use super::context::BrokerContext;
@@ -38,6 +38,7 @@ pub struct Admin {
     replica_limit: ReplicaLimit,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
+    pub mirror_names: MirrorNames,
 }
 
 impl Admin {
@@ -56,6 +57,7 @@ impl Admin {
             tiering,
             collisions: Collisions::new(folders_ignore_case),
             auto_creations: AutoCreations::default(),
+            mirror_names: MirrorNames::default(),
         })
     }
 }

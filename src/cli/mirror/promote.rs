@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use ketcd_admin::txn::open::OpenTransaction;
 use ketcd_mirror::promote::{PromoteOptions, forced, promote};
-use ketcd_mirror::status::{MirrorStatus, PartitionStatus};
+use ketcd_mirror::status::{MirrorStatus, PartitionStatus, Status};
 
 use super::{GroupArgs, SourceArgs, print_warning, status};
 use crate::prelude::*;
@@ -59,11 +59,19 @@ async fn run_planned(args: &PromoteArgs) -> Outcome {
     })?;
 
     let mut progress = Progress::start();
-    let mut waiting = |lag| progress.show(|| format!("waiting for the mirrors to catch up: lag {lag}"));
+    let mut waiting = |lag: Option<i64>| {
+        let lag = lag.map_or_else(|| "unknown".to_owned(), |lag| lag.to_string());
+        progress.show(|| format!("waiting for the mirrors to catch up: lag {lag}"));
+    };
     let promotion = promote(&mut clusters, &options, &mut waiting).await?;
 
-    promotion.promoted.iter().flat_map(|status| &status.problems).for_each(print_warning);
-    let mut screen = already_writable(&promotion.already_writable);
+    promotion
+        .promoted
+        .iter()
+        .flat_map(|status| &status.problems)
+        .chain(&promotion.warnings)
+        .for_each(print_warning);
+    let mut screen = already_promoted(&promotion.already_promoted);
     for group in &promotion.groups {
         screen.push(format!("group {group}: copied its offsets"));
     }
@@ -81,7 +89,8 @@ async fn run_forced(args: &PromoteArgs) -> Outcome {
     let mirrors = forced::mirrors_among(&mut cluster, &args.topics).await?;
 
     if !mirrors.is_empty() {
-        let (statuses, source_answer) = status::read(&args.source, &args.connect, &mirrors).await?;
+        let (Status { mirrors: statuses, .. }, source_answer) =
+            status::read(&args.source, &args.connect, &mirrors).await?;
         source_answer
             .err()
             .iter()
@@ -98,7 +107,7 @@ async fn run_forced(args: &PromoteArgs) -> Outcome {
     let aborted = forced::promote(&mut cluster, &args.topics).await?;
     let (promoted, others): (Vec<_>, Vec<_>) =
         args.topics.iter().cloned().partition(|it| mirrors.contains(it));
-    let mut screen = already_writable(&others);
+    let mut screen = already_promoted(&others);
     screen += aborted.iter().map(describe_aborted).collect();
     screen += promoted.iter().map(|topic| format!("{topic}: promoted; it is writable")).collect();
     output::text(&screen)
@@ -110,7 +119,7 @@ fn what_may_be_missing(status: &MirrorStatus) -> Screen {
         let missing = match (mirror_end, source_end) {
             (Some(end), Some(source_end)) if end >= source_end => return None,
             (Some(end), Some(source_end)) => format!("lacks the offsets {end} to {}", source_end - 1),
-            (Some(end), None) => format!("lacks any records that the source had from offset {end} on"),
+            (Some(end), None) => format!("may lack records from offset {end} on"),
             (None, _) => "may lack any records".to_owned(),
         };
         Some(format!("{topic}-{partition} {missing}"))
@@ -129,6 +138,6 @@ fn describe_aborted(OpenTransaction { topic, partition, start_offset, .. }: &Ope
     format!("{topic}-{partition}: aborted the open transaction from offset {start_offset} on")
 }
 
-fn already_writable(topics: &[String]) -> Screen {
-    topics.iter().map(|topic| format!("{topic}: already writable, because it is no mirror")).collect()
+fn already_promoted(topics: &[String]) -> Screen {
+    topics.iter().map(|topic| format!("{topic}: already promoted")).collect()
 }

@@ -5,7 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ketcd_base::types::Clock;
-use ketcd_mirror::run::{Event, Progress, RunOptions, TopicProgress};
+use ketcd_mirror::run::{Event, Progress, RunOptions};
 use ketcd_mirror::selection::Selection;
 
 use super::{GroupArgs, SourceArgs, metrics, print_warning};
@@ -95,7 +95,7 @@ async fn show(progress: &Progress) {
     loop {
         tokio::time::sleep(PROGRESS_PAUSE).await;
         let now = clock.elapsed();
-        let totals = Totals::of(&progress.topics());
+        let totals = Totals::of(progress);
         let (shown_at, last) = shown.unwrap_or((begun, Totals::default()));
 
         let is_due = is_terminal || now - shown_at >= LOG_PAUSE || totals.is_other_state_than(&last);
@@ -119,15 +119,17 @@ struct Totals {
 }
 
 impl Totals {
-    fn of(topics: &[TopicProgress]) -> Self {
+    fn of(progress: &Progress) -> Self {
+        let topics = progress.topics();
+        let (retired_bytes, retired_records) = progress.retired();
         Self {
             topics: topics.len(),
             partitions: topics.iter().map(|topic| topic.partitions).sum(),
             stopped: topics.iter().map(|topic| topic.stopped).sum(),
             waiting: topics.iter().map(|topic| topic.waiting).sum(),
             lag: topics.iter().map(|topic| topic.lag).sum(),
-            bytes: topics.iter().map(|topic| topic.copied_bytes).sum(),
-            records: topics.iter().map(|topic| topic.copied_records).sum(),
+            bytes: retired_bytes + topics.iter().map(|topic| topic.copied_bytes).sum::<u64>(),
+            records: retired_records + topics.iter().map(|topic| topic.copied_records).sum::<u64>(),
         }
     }
 
@@ -141,7 +143,7 @@ impl Totals {
     /// Describes the progress, with the rate of the time `since` the `last` line.
     fn line(&self, last: &Self, since: Duration) -> String {
         if self.topics == 0 {
-            return "no topic is being copied yet".to_owned();
+            return "no topic is being copied".to_owned();
         }
 
         let millis = u64::try_from(since.as_millis()).unwrap_or(u64::MAX).max(1);

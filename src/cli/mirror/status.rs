@@ -1,6 +1,6 @@
 //! `ketcd mirror status`.
 
-use ketcd_mirror::status::{self, MirrorStatus};
+use ketcd_mirror::status::{self, MirrorStatus, Status};
 
 use super::{SourceArgs, print_warning};
 use crate::prelude::*;
@@ -26,14 +26,15 @@ pub struct StatusArgs {
 
 /// Runs the command.
 pub async fn run(args: StatusArgs) -> Outcome {
-    let (statuses, ended) = read(&args.source, &args.common.connect, &args.topics).await?;
+    let (Status { mirrors: statuses, uncopied }, ended) =
+        read(&args.source, &args.common.connect, &args.topics).await?;
     match args.common.output.format {
         Format::Json => output::json(&statuses)?,
         format if args.topics.is_empty() => of_mirrors(&statuses).print(format)?,
         format => of_partitions(&statuses).print(format)?,
     }
 
-    statuses.iter().flat_map(|status| &status.problems).for_each(print_warning);
+    statuses.iter().flat_map(|status| &status.problems).chain(&uncopied).for_each(print_warning);
     if !args.source.is_given() && !statuses.is_empty() && args.common.output.format == Format::Table {
         message!("add --from HOST:PORT to compare the mirrors with their source");
     }
@@ -46,7 +47,7 @@ pub(super) async fn read(
     source: &SourceArgs,
     target: &ConnectArgs,
     topics: &[String],
-) -> Outcome<(Vec<MirrorStatus>, Outcome)> {
+) -> Outcome<(Status, Outcome)> {
     let mut ended = Ok(());
     if source.is_given() {
         let compared = async {
@@ -61,8 +62,8 @@ pub(super) async fn read(
     }
 
     let mut cluster = connect(target).await?;
-    let statuses = status::of_target(&mut cluster, topics).await?;
-    Ok((statuses, ended.and(cluster.gaps.check())))
+    let known = status::of_target(&mut cluster, topics).await?;
+    Ok((known, ended.and(cluster.gaps.check())))
 }
 
 fn of_mirrors(statuses: &[MirrorStatus]) -> Table {

@@ -64,7 +64,10 @@ pub async fn run(args: TrimArgs) -> Outcome {
     let mut cluster = connect_to_delete(&args.common.connect).await?;
     let mut topic = cluster.topic(&args.topic).await?;
     let requests = match &args.before {
-        Some(before) => plan_trim(&mut cluster, &topic, before, &args).await?,
+        Some(before) => {
+            trim::refuse_mirror(&mut cluster, &args.topic).await?;
+            plan_trim(&mut cluster, &topic, before, &args).await?
+        }
         None => plan_giving_up(&topic, &args)?,
     };
     topic.partitions.retain(|partition| requests.contains_key(&partition.partition_index));

@@ -8,7 +8,7 @@
 //! | IncrementalAlterConfigs | the resource type [`RESOURCE_MIRROR`] | changes or removes the mark |
 //! | Produce | the tagged field [`COPY_TAG`] of a partition | appends batches at their own offsets |
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::TopicId;
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark};
@@ -19,7 +19,7 @@ use super::configs::{self, Resource};
 use super::{AdminError, text};
 use crate::messages::IncrementalAlterConfigsRequest;
 use crate::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::reports::MIRROR;
+use crate::reports::{MIRROR, PROMOTED};
 use crate::{BrokerConn, ClientError};
 
 /// The setting of a new topic whose value is its [`MirrorMark`] in JSON. It is not stored as a setting.
@@ -65,6 +65,19 @@ pub async fn marks(
         })
     };
     Ok(described.into_iter().map(|(topic, values)| (topic, values.and_then(decode))).collect())
+}
+
+/// Returns the names among `topics` that were mirrors, and have been promoted.
+pub async fn promoted(
+    peer: &mut BrokerConn,
+    topics: impl IntoIterator<Item = String>,
+) -> Result<BTreeSet<String>, AdminError> {
+    let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
+    let described = configs::describe_each(peer, &resources, Some(&[PROMOTED.name])).await?;
+
+    let says_yes = |entry: &configs::ConfigValue| entry.value.as_deref() == Some(&PROMOTED.encode(&true));
+    let found = described.into_iter().filter(|(_, entries)| entries.iter().flatten().any(says_yes));
+    Ok(found.map(|(topic, _)| topic).collect())
 }
 
 /// Changes the mark of the mirror `topic`. The error is `POLICY_VIOLATION` if the topic is no mirror, unless

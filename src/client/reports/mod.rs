@@ -10,8 +10,8 @@
 //!   the plans of a rebalance or a drain;
 //! - a topic: the state of its tiered partitions, whether it is a mirror, and why a partition has its leader.
 //!
-//! [`TIERS`], [`MIRROR`] and [`WHY`] are entries of a topic, and the other reports are entries of a broker.
-//! [`DAMAGED`] is both. Only [`PROBLEMS`] is returned without being requested by name.
+//! [`TIERS`], [`MIRROR`], [`PROMOTED`] and [`WHY`] are entries of a topic, and the other reports are entries
+//! of a broker. [`DAMAGED`] is both. Only [`PROBLEMS`] is returned without being requested by name.
 //!
 //! The commands and the web UI read reports. Brokers read them from each other too, for example to elect
 //! leaders after a restore of etcd.
@@ -122,6 +122,8 @@ pub const REMOVALS: Report<Vec<RemovalReport>> = Report::new("ketcd.removals.");
 pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
 /// The mark of a topic, or `None` if the topic is no mirror. Earlier versions lack this entry.
 pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
+/// Whether a topic was a mirror, and has been promoted. Earlier versions lack this entry.
+pub const PROMOTED: Report<bool> = Report::new("ketcd.mirror.promoted");
 /// Why a partition of a topic has its leader. The argument is its index.
 pub const WHY: Report<PartitionReport> = Report::new("ketcd.why.");
 

@@ -66,6 +66,7 @@ fn change_mark(
         return Err(MarkError::BeingRestored(name.clone()));
     }
 
+    record.value.was_mirror = changed.is_none();
     record.value.mirror = changed.map(Arc::new);
     let txn = GuardedTxn::new(format!("change of mirror {name}"));
     Ok(Decision::Write(txn.put(now.bytes(&Key::TopicById(id)), record.encode())))

@@ -149,6 +149,7 @@ mod tests {
             remaining: Vec::new(),
             undo: None,
             mirror: None,
+            was_mirror: false,
         };
 
         let topic = "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap();

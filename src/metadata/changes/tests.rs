@@ -30,6 +30,7 @@ fn topic(deleting: bool) -> TopicValue {
         remaining: Vec::new(),
         undo: None,
         mirror: None,
+        was_mirror: false,
     }
 }
 

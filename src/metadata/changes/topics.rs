@@ -155,6 +155,7 @@ impl Metadata {
             remaining: holders,
             undo: None,
             mirror: None,
+            was_mirror: false,
         });
         let key = Key::TopicById(topic);
         self.change(key.clone(), move |now: &CurrentState<TopicValue>| match now.record {
@@ -249,6 +250,7 @@ impl NewTopic {
             remaining: Vec::new(),
             undo: None,
             mirror: self.mirror.clone(),
+            was_mirror: false,
         });
 
         let mut txn =

@@ -182,6 +182,7 @@ pub(crate) mod tests {
             remaining: vec![],
             undo: None,
             mirror: None,
+            was_mirror: false,
         })
     }
 

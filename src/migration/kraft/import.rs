@@ -98,6 +98,7 @@ impl Import<'_> {
             remaining: Vec::new(),
             undo: None,
             mirror: None,
+            was_mirror: false,
         };
         self.backup.put(&Key::TopicById(id), value);
         self.backup.put(&Key::TopicByName(name), TopicNameValue { id });

@@ -38,6 +38,7 @@ fn cluster() -> Backup {
         remaining: Vec::new(),
         undo: None,
         mirror: None,
+        was_mirror: false,
     };
     backup.put(&Key::TopicById(id), topic);
     backup.put(&Key::TopicByName(name.clone()), TopicNameValue { id });

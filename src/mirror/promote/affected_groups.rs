@@ -23,6 +23,7 @@ impl AffectedGroups {
         let listed = groups::listed(&mut clusters.source, chosen).await?;
         clusters.source.gaps.check().map_err(|incomplete| {
             at_source(Error { cause: "not all groups can be listed".to_owned(), ..incomplete })
+                .help("repeat the command when each group of the source has a coordinator again")
         })?;
 
         let mut affected = BTreeMap::new();
@@ -69,8 +70,7 @@ async fn final_commits(
     let group = &listed.group;
     // The first request does not require stable offsets, because other groups may always have a transaction.
     let has_commits = !committed_at_source(source, group, ends, false).await?.is_empty();
-    let is_active = !matches!(listed.state.as_str(), "Empty" | "Dead");
-    if is_active && (has_commits || is_assigned(source, group, ends).await.map_err(at_source)?) {
+    if is_active(listed) && (has_commits || is_assigned(source, group, ends).await.map_err(at_source)?) {
         let cause = format!("group {group:?} still has members");
         return Err(stop_consumers(at_source(Error::new(ErrorKind::Temporary, cause))));
     }
@@ -81,8 +81,12 @@ async fn final_commits(
     retry(Some(source.timeout), async || committed_at_source(source, group, ends, true).await).await.map(Some)
 }
 
+pub fn is_active(listed: &ListedGroup) -> bool {
+    !matches!(listed.state.as_str(), "Empty" | "Dead")
+}
+
 /// Whether a member of the group has one of the partitions in `ends`.
-async fn is_assigned(source: &mut Cluster, group: &str, ends: &Ends) -> Outcome<bool> {
+pub async fn is_assigned(source: &mut Cluster, group: &str, ends: &Ends) -> Outcome<bool> {
     let members = describe(source, group).await?.map(|group| group.members).unwrap_or_default();
     let mut topics = members.into_iter().filter_map(|member| member.assignment).flat_map(BTreeMap::into_keys);
     Ok(topics.any(|topic| ends.contains_key(&(topic, 0))))
@@ -115,5 +119,5 @@ fn has_members_in_target(group: &str) -> Error {
 fn stop_consumers(error: Error) -> Error {
     error
         .help("stop its consumers first; a member that did not leave is gone after its session timeout")
-        .help("--exclude-groups leaves the offsets of a group as they are")
+        .help("if its consumers have already moved to the target, leave it out with --exclude-groups")
 }

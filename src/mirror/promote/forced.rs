@@ -13,7 +13,7 @@ use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
 use super::{remove_marks, wait_for_leaders};
 use crate::clusters::TargetTopics;
 
-/// Returns the names among `topics` that are mirrors, and fails if one of the topics does not exist.
+/// Returns the names among `topics` that are mirrors, and fails if one of the topics never was a mirror.
 pub async fn mirrors_among(target: &mut Cluster, topics: &[String]) -> Outcome<Vec<String>> {
     Ok(TargetTopics::named(target, topics).await?.mirrors.into_iter().map(|mirror| mirror.name).collect())
 }

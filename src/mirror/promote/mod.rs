@@ -6,6 +6,7 @@
 
 mod affected_groups;
 pub mod forced;
+mod warnings;
 
 use std::time::Duration;
 
@@ -43,25 +44,27 @@ pub struct PromoteOptions {
 pub struct Promotion {
     /// The mirrors as they were just before the promotion.
     pub promoted: Vec<MirrorStatus>,
-    /// The named topics that were no mirrors.
-    pub already_writable: Vec<String>,
+    /// The named topics that had been promoted before.
+    pub already_promoted: Vec<String>,
     /// The groups whose offsets were copied.
     pub groups: Vec<String>,
+    /// What the user should know about groups that were not moved.
+    pub warnings: Vec<Error>,
     /// What is wrong although the topics were promoted.
     pub failure: Option<Error>,
 }
 
-/// Promotes all of the topics, or none of them if one is not ready. `waiting` gets the lag while the mirrors
-/// catch up.
+/// Promotes all of the topics, or none of them if one is not ready. `waiting` gets the lag, if it is known,
+/// while the mirrors catch up.
 pub fn promote<'a>(
     clusters: &'a mut Clusters,
     options: &'a PromoteOptions,
-    waiting: &'a mut dyn FnMut(i64),
+    waiting: &'a mut dyn FnMut(Option<i64>),
 ) -> LocalBoxFuture<'a, Outcome<Promotion>> {
     Box::pin(async move {
-        let TargetTopics { mirrors, ordinary, .. } =
-            TargetTopics::named(&mut clusters.target, &options.topics).await?;
-        let mut promotion = Promotion { already_writable: Vec::from_iter(ordinary), ..Promotion::default() };
+        let named = TargetTopics::named(&mut clusters.target, &options.topics).await;
+        let TargetTopics { mirrors, promoted, .. } = named.map_err(nothing_promoted)?;
+        let mut promotion = Promotion { already_promoted: Vec::from_iter(promoted), ..Promotion::default() };
         if mirrors.is_empty() {
             return Ok(promotion);
         }
@@ -73,6 +76,8 @@ pub fn promote<'a>(
         promotion.promoted = ready.statuses;
         promotion.groups = ready.groups;
         promotion.failure = check_source_stayed(clusters, &names, &ready.ends).await.err();
+        promotion.warnings =
+            warnings::of_groups(clusters, &options.groups, &promotion.groups, &ready.ends).await;
         Ok(promotion)
     })
 }
@@ -89,7 +94,7 @@ async fn prepare(
     clusters: &mut Clusters,
     names: &[String],
     options: &PromoteOptions,
-    waiting: &mut dyn FnMut(i64),
+    waiting: &mut dyn FnMut(Option<i64>),
 ) -> Outcome<Ready> {
     let clock = Clock::system();
     let (_, statuses) = compare(clusters, names).await?;
@@ -119,7 +124,7 @@ async fn compare(clusters: &mut Clusters, names: &[String]) -> Outcome<(Vec<Mirr
     if let Some(foreign) =
         mirrors.iter().find(|it| matches!(source.original_of(it), Original::InOtherCluster))
     {
-        return Err(foreign.of_other_cluster(&source).help("--from must name the source of the mirror"));
+        return Err(foreign.of_other_cluster(&source));
     }
 
     let statuses = status::compare(clusters, &source, &mirrors).await;
@@ -161,7 +166,7 @@ async fn wait_until_in_sync(
     clusters: &mut Clusters,
     names: &[String],
     ends: &Ends,
-    waiting: &mut dyn FnMut(i64),
+    waiting: &mut dyn FnMut(Option<i64>),
 ) -> Outcome<(Vec<Mirror>, Vec<MirrorStatus>)> {
     let clock = Clock::system();
     let mut most_copied = -1;
@@ -182,7 +187,7 @@ async fn wait_until_in_sync(
         } else if clock.elapsed().saturating_sub(grew_at) > STALLED_AFTER {
             return Err(stalled(behind));
         }
-        waiting(partitions().filter_map(|partition| partition.lag).sum());
+        waiting(statuses.iter().map(|status| status.lag).sum());
         tokio::time::sleep(POLL_PAUSE).await;
     }
 }
@@ -191,7 +196,10 @@ fn stalled(status: &MirrorStatus) -> Error {
     if let Some(unknown) = status.problems.iter().find(|problem| problem.kind == ErrorKind::Temporary) {
         return unknown.clone();
     }
-    let lacks = status.lag.map_or_else(|| "partitions".to_owned(), |lag| format!("{lag} offsets"));
+    let lacks = status.lag.map_or_else(
+        || "partitions".to_owned(),
+        |lag| count(usize::try_from(lag).unwrap_or(usize::MAX), "offset"),
+    );
     let cause = format!("{} lacks {lacks} of the source, and does not catch up", status.topic);
     Error::new(ErrorKind::Temporary, cause)
         .help("start `ketcd mirror run` for this topic, or read its output")

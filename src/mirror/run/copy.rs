@@ -23,7 +23,7 @@ const RETRY_PAUSE_MAX: Duration = Duration::from_secs(5);
 /// The pause before a stopped partition is inspected again.
 const STOPPED_PAUSE: Duration = Duration::from_secs(30);
 /// A failure is reported only after this time, because each change of a leader causes a short one.
-const QUIET_FAILURE: Duration = Duration::from_secs(5);
+pub const QUIET_FAILURE: Duration = Duration::from_secs(5);
 /// The time in a mark is renewed rarely, because each renewal is a write to etcd.
 const RENEWAL_PAUSE_MS: i64 = 300_000;
 const RENEWAL_PAUSE_PER_TOPIC_MS: i64 = 2_000;

@@ -30,6 +30,8 @@ use crate::fetch::{Fetched, Wanted, fetch};
 const CLIENT_ID: &str = "ketcd-mirror";
 /// How long the source may wait for new records.
 const FETCH_WAIT: Duration = Duration::from_millis(500);
+/// How long a quota may hold back all records before that counts as a failure.
+const THROTTLED_MAX: Duration = Duration::from_secs(20);
 /// The smallest size of a response that a lane asks for. A new lane begins with it.
 const FETCH_BYTES_MIN: i32 = 256 << 10;
 /// A partition gets at least this much of a response, so that it is not read in many small pieces.
@@ -71,7 +73,13 @@ pub struct LaneOptions {
 
 /// Copies the jobs that arrive in `inbox`, until its sender is dropped and all jobs have ended.
 pub async fn run(address: String, options: LaneOptions, mut inbox: mpsc::UnboundedReceiver<Arc<Job>>) {
-    let mut reader = Reader { address, connector: options.source, peer: None, jobs: Vec::new() };
+    let mut reader = Reader {
+        address,
+        connector: options.source,
+        peer: None,
+        jobs: Vec::new(),
+        throttled_for: Duration::ZERO,
+    };
     let mut writer = Writer { connector: options.target, peers: BTreeMap::new() };
     let clock = Clock::system();
     let mut fetch_bytes = FETCH_BYTES_MIN;
@@ -128,6 +136,8 @@ struct Reader {
     peer: Option<BrokerConn>,
     /// In the order of the next request.
     jobs: Vec<Arc<Job>>,
+    /// How long the source's quota has made the lane wait since the last records.
+    throttled_for: Duration,
 }
 
 impl Reader {
@@ -157,10 +167,30 @@ impl Reader {
         // The partitions for which the response had no room come first in the next request.
         self.jobs.extend(served);
 
-        if !fetched.throttle.is_zero() {
-            tokio::time::sleep(fetched.throttle).await;
-        }
+        self.wait_for_quota(fetched.throttle, !parcels.is_empty()).await;
         parcels
+    }
+
+    /// Waits as the source's quota demands. Kafka never returns a batch that is larger than the quota of its
+    /// whole window, so a lane that only waits fails its jobs, and the user hears of it.
+    async fn wait_for_quota(&mut self, throttle: Duration, has_progressed: bool) {
+        if has_progressed || throttle.is_zero() {
+            self.throttled_for = Duration::ZERO;
+        }
+        if throttle.is_zero() {
+            return;
+        }
+
+        if self.throttled_for >= THROTTLED_MAX {
+            self.throttled_for = Duration::ZERO;
+            let error = Error::failure(format!("the source's quota for {CLIENT_ID} lets no records through"));
+            return fail_all(
+                self.jobs.iter(),
+                &error.help("raise its consumer_byte_rate to 1 MiB/s or more"),
+            );
+        }
+        self.throttled_for += throttle;
+        tokio::time::sleep(throttle).await;
     }
 
     async fn fetch(&mut self, fetch_bytes: i32) -> Result<Fetched, ClientError> {

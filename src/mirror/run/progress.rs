@@ -36,6 +36,8 @@ pub struct TopicProgress {
 #[derive(Debug, Clone, Default)]
 pub struct Progress {
     topics: Arc<Mutex<BTreeMap<String, Published>>>,
+    /// The bytes and the records that were copied to mirrors which this process no longer copies.
+    retired: Arc<Mutex<(u64, u64)>>,
     /// The number of problems that each part of the copy has.
     problems: Arc<Mutex<BTreeMap<&'static str, usize>>>,
 }
@@ -78,6 +80,12 @@ impl Progress {
         self.topics.lock().iter().map(|(topic, published)| published.progress(topic)).collect()
     }
 
+    /// The bytes and the records that this process has copied to mirrors which were promoted or deleted
+    /// since.
+    pub fn retired(&self) -> (u64, u64) {
+        *self.retired.lock()
+    }
+
     /// The number of problems that were reported and still last.
     pub fn problems(&self) -> usize {
         self.problems.lock().values().sum()
@@ -92,7 +100,14 @@ impl Progress {
     }
 
     pub(super) fn publish(&self, topics: BTreeMap<String, Published>) {
-        *self.topics.lock() = topics;
+        let mut current = self.topics.lock();
+        for (topic, old) in std::mem::replace(&mut *current, topics) {
+            if !current.get(&topic).is_some_and(|new| Arc::ptr_eq(&new.shared, &old.shared)) {
+                let mut retired = self.retired.lock();
+                retired.0 += old.shared.copied_bytes.load(Ordering::Relaxed);
+                retired.1 += old.shared.copied_records.load(Ordering::Relaxed);
+            }
+        }
     }
 
     pub(super) fn set_problems(&self, part: &'static str, count: usize) {

@@ -7,7 +7,7 @@ use ketcd_admin::client::offsets::ByPartition;
 use ketcd_admin::prelude::*;
 
 use super::job::Route;
-use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics};
+use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, never_mirrored};
 use crate::fetch::Place;
 use crate::selection::Selection;
 
@@ -24,8 +24,8 @@ pub struct Round {
     pub routes: ByPartition<Route>,
     /// The source's topics whose names the target does not have.
     pub missing: Vec<MetadataResponseTopic>,
-    /// The source's topics whose names are taken by ordinary topics in the target.
-    pub taken: BTreeSet<String>,
+    /// The source's topics whose mirrors were promoted.
+    pub promoted: BTreeSet<String>,
     pub problems: Vec<Error>,
     /// The round has changed the target's topics, so the next round follows at once.
     pub has_changed: bool,
@@ -36,13 +36,14 @@ impl Round {
         let source = SourceTopics::read(&mut clusters.source).await?;
         let target = TargetTopics::read(&mut clusters.target, &|name| chosen.has(name)).await?;
 
+        let taken = target.ordinary.iter().filter(|name| source.topics.contains_key(*name));
         let mut round = Self {
             source_addresses: addresses(&clusters.source),
             mirrors: Vec::new(),
             routes: ByPartition::new(),
             missing: missing_in(&target, &source, chosen),
-            taken: target.ordinary.into_iter().filter(|name| source.topics.contains_key(name)).collect(),
-            problems: target.unknown.into_values().collect(),
+            promoted: target.promoted.into_iter().filter(|name| source.topics.contains_key(name)).collect(),
+            problems: target.unknown.into_values().chain(taken.map(|name| never_mirrored(name))).collect(),
             has_changed: false,
             source,
         };
@@ -61,7 +62,11 @@ impl Round {
             }
             Original::Recreated => self.mirrors.push(mirror),
             Original::Missing => self.problems.push(mirror.missing_in_source()),
-            Original::InOtherCluster => self.problems.push(mirror.of_other_cluster(&self.source)),
+            Original::InOtherCluster if self.source.topics.contains_key(&mirror.name) => {
+                self.problems.push(mirror.of_other_cluster(&self.source));
+            }
+            // Another command copies this topic from its own source.
+            Original::InOtherCluster => {}
         }
     }
 
@@ -79,9 +84,7 @@ fn missing_in(
     source: &SourceTopics,
     chosen: &Selection,
 ) -> Vec<MetadataResponseTopic> {
-    let mirrors = target.mirrors.iter().map(|mirror| &mirror.name);
-    let existing: BTreeSet<&String> = mirrors.chain(&target.ordinary).chain(target.unknown.keys()).collect();
-
+    let existing = target.names();
     let missing = source.topics.iter().filter(|(name, _)| chosen.has(name) && !existing.contains(name));
     // A broker lists a topic without partitions while it is being created.
     missing.map(|(_, topic)| topic).filter(|topic| !topic.partitions.is_empty()).cloned().collect()

@@ -6,12 +6,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ketcd_admin::client::incomplete::may_pass;
 use ketcd_admin::client::offsets::{ByPartition, END, Isolation};
 use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::MirrorChange;
 use ketcd_base::types::{Clock, TopicId};
 
-use super::copy::TopicCopy;
+use super::copy::{QUIET_FAILURE, TopicCopy};
 use super::job::Ending;
 use super::lanes::Lanes;
 use super::progress::{Progress, Published};
@@ -41,8 +42,10 @@ pub struct Supervisor<'a> {
     clock: Clock,
     /// By the id of the mirror, so that a mirror that was deleted and created again begins anew.
     copies: BTreeMap<TopicId, TopicCopy>,
-    /// The topics that are not copied because their names are taken. The user was told about them.
-    left_alone: BTreeSet<String>,
+    /// The promoted topics that the user was told about.
+    promoted: BTreeSet<String>,
+    /// Since when the creation of each missing mirror has failed.
+    creation_failing_since: BTreeMap<String, Duration>,
     thorough_round_at: Duration,
     /// Why settings could not be copied since the last thorough round began.
     setting_problems: Vec<Error>,
@@ -64,7 +67,8 @@ impl<'a> Supervisor<'a> {
             lanes,
             clock: Clock::system(),
             copies: BTreeMap::new(),
-            left_alone: BTreeSet::new(),
+            promoted: BTreeSet::new(),
+            creation_failing_since: BTreeMap::new(),
             thorough_round_at: Duration::ZERO,
             setting_problems: Vec::new(),
         }
@@ -120,11 +124,10 @@ impl<'a> Supervisor<'a> {
         self.copies.retain(|id, _| ids.contains(id));
         self.lanes.keep_only(round.source_addresses.values());
 
-        for name in round.taken.difference(&self.left_alone) {
-            let note = format!("{name}: not copied, because the target's topic was promoted or is no mirror");
-            self.reporter.tell(Event::Note(note));
+        for name in round.promoted.difference(&self.promoted) {
+            self.reporter.tell(Event::Note(format!("{name}: no longer copied, because it was promoted")));
         }
-        self.left_alone.clone_from(&round.taken);
+        self.promoted.clone_from(&round.promoted);
     }
 
     /// Creates the mirrors that are missing. The next round finds them.
@@ -132,15 +135,24 @@ impl<'a> Supervisor<'a> {
         let factor = self.options.replication_factor;
         let created =
             creation::create_mirrors(&mut self.clusters, &round.source.cluster_id, &round.missing, factor);
-        for (name, outcome) in created.await? {
+        let outcomes = created.await?;
+
+        let now = self.clock.elapsed();
+        let earlier_failures = std::mem::take(&mut self.creation_failing_since);
+        for (name, outcome) in outcomes {
             match outcome {
                 Ok(()) => {
                     round.has_changed = true;
                     self.reporter.tell(Event::Note(format!("{name}: created the mirror")));
                 }
                 Err(error) => {
-                    let cause = format!("{name}: the mirror cannot be created now: {}", error.cause);
-                    round.problems.push(Error { cause, ..error });
+                    // The partitions of a topic that the source has just created may lack their leaders.
+                    let since = earlier_failures.get(&name).copied().unwrap_or(now);
+                    if now.saturating_sub(since) >= QUIET_FAILURE || !may_pass(&error) {
+                        let cause = format!("{name}: the mirror cannot be created now: {}", error.cause);
+                        round.problems.push(Error { cause, ..error });
+                    }
+                    self.creation_failing_since.insert(name, since);
                 }
             }
         }

@@ -308,6 +308,10 @@ pub struct TopicValue {
     /// Set while the topic is a mirror.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_mark")]
     pub mirror: Option<Arc<MirrorMark>>,
+    /// The topic was a mirror, and has been promoted. Earlier versions drop this field, which only changes
+    /// what `ketcd mirror` says about the topic.
+    #[serde(default, skip_serializing_if = "is_default")]
+    pub was_mirror: bool,
 }
 
 /// Reads a mark by way of a JSON value. serde buffers the fields of a record that has unknown fields, and

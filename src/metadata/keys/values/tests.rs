@@ -34,6 +34,7 @@ fn topic() -> TopicValue {
         remaining: vec![BrokerId(2)],
         undo: None,
         mirror: None,
+        was_mirror: false,
     }
 }
 

@@ -60,10 +60,13 @@ fn new_topics_partitions_and_settings_are_followed_and_other_topics_are_left_alo
         setting(&pair.target, "max.message.bytes").starts_with("4")
     });
 
-    let mirrors = pair.mirror("status -o plain").ok();
-    let names: Vec<_> = mirrors.lines().filter_map(|line| line.split('\t').next()).collect();
+    let status = pair.mirror("status -o plain");
+    for warning in ["orders.own is not copied", "no mirror for 2 topics (the first is orders.tmp)"] {
+        assert!(status.stderr.contains(warning), "{status:?}");
+    }
+    let names: Vec<_> = status.stdout.lines().filter_map(|line| line.split('\t').next()).collect();
     assert_eq!(names, ["orders", "orders.eu"]);
-    assert_eq!(copy.lines_with(0, "orders.own: not copied"), 1);
+    assert_eq!(copy.lines_with(0, "warning: orders.own is not copied"), 1);
     assert_eq!(records(&pair.target, "orders.own", ""), "0=ours");
 }
 
@@ -191,4 +194,26 @@ fn export_without_topics_moves_quotas_and_leaves_the_names_free_for_mirrors() {
 
     assert!(run(&pair.target, "quota list").ok().contains("batch"));
     pair.copy_once();
+}
+
+#[test]
+fn mirrors_of_two_sources_share_a_target_without_warnings() {
+    let pair = Pair::start();
+    pair.copy_once();
+
+    let other = Broker::start_ephemeral(&[]);
+    write(&other, "payments", "a");
+    let copy = start_copy(&other, &pair.target, &[]);
+    copy.wait_for_line(0, "copied 1 record");
+    assert_eq!(copy.lines_with(0, "warning"), 0, "{}", copy.output());
+}
+
+#[test]
+fn trimming_a_mirror_is_refused_for_the_right_reason_and_added_partitions_are_named() {
+    let pair = Pair::start();
+    pair.copy_once();
+    assert_fails(run(&pair.target, "topic trim orders --before end --yes"), "is a read-only mirror");
+
+    run(&pair.target, "topic alter orders -p 3").ok();
+    assert!(pair.mirror("status").stderr.contains("the mirror has 3 partitions and the source has 1"));
 }

@@ -1,11 +1,16 @@
 //! A source that loses or changes records, and outages. The mirror keeps its records, and the commands say
 //! what has happened.
 
+use harness::client::named;
 use harness::process::copy_directory;
-use harness::{Broker, directory, eventually_blocking};
+use harness::{Broker, block_on, directory, eventually_blocking};
+use ketcd::client::messages::MetadataRequest;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use serde_json::json;
 
 use super::{Pair, assert_fails, open_transaction, records, run, write};
+
+const EAGER_CLEANER: [&str; 2] = ["--set", "log.cleaner.backoff.ms=50"];
 
 /// Stops `broker`, and returns a function that puts its data back as it is now.
 fn snapshot(broker: &mut Broker) -> impl Fn(&mut Broker) + use<> {
@@ -121,20 +126,66 @@ fn expiry_stops_a_mirror_whose_open_transaction_may_have_lost_its_marker() {
     assert_eq!(records(&pair.target, "orders", ""), "0=open");
 }
 
+/// Lets the source compact `orders` soon after each write, and keep tombstones for this time.
+fn compact_eagerly(source: &Broker, tombstones_ms: i64) {
+    let eager = "-c cleanup.policy=compact -c segment.ms=1 -c min.cleanable.dirty.ratio=0";
+    run(source, &format!("topic alter orders {eager} -c delete.retention.ms={tombstones_ms}")).ok();
+}
+
+/// Writes records with the key `again` until compaction has removed the record `OFFSET=VALUE`.
+fn overwrite_until_gone(source: &Broker, record: &str) {
+    eventually_blocking("the source is compacted", || {
+        write(source, "orders", "again:z");
+        !records(source, "orders", "").split(' ').any(|kept| kept == record)
+    });
+}
+
 #[test]
 fn mirror_that_was_behind_for_longer_than_tombstones_are_kept_stops_at_a_gap() {
-    let pair = Pair::with_source(Broker::start_ephemeral(&["--set", "log.cleaner.backoff.ms=50"]));
-    let compacts =
-        "-c cleanup.policy=compact -c delete.retention.ms=1 -c segment.ms=1 -c min.cleanable.dirty.ratio=0";
-    run(&pair.source, &format!("topic alter orders {compacts}")).ok();
+    let pair = Pair::with_source(Broker::start_ephemeral(&EAGER_CLEANER));
+    compact_eagerly(&pair.source, 1);
     write(&pair.source, "orders", "kept:a");
     pair.copy_once();
 
-    eventually_blocking("the source is compacted", || {
-        write(&pair.source, "orders", "key:b");
-        !records(&pair.source, "orders", "").contains(" 1=b")
-    });
+    overwrite_until_gone(&pair.source, "1=z");
     pair.start_copy(&[]).wait_for_line(0, "may have missed tombstones or markers from offset 1 on");
+    assert_eq!(records(&pair.target, "orders", ""), "0=a");
+}
+
+#[test]
+fn compaction_of_the_last_copied_batch_is_harmless_but_does_not_hide_a_truncation() {
+    let mut pair = Pair::with_source(Broker::start_dev(&EAGER_CLEANER));
+    compact_eagerly(&pair.source, 86_400_000);
+    write(&pair.source, "orders", "first:a");
+    let restore = snapshot(&mut pair.source);
+    write(&pair.source, "orders", "second:old");
+    write(&pair.source, "orders", "again:z");
+    pair.copy_once();
+
+    overwrite_until_gone(&pair.source, "2=z");
+    assert_eq!(pair.mirror("status -o json").json()[0]["state"], "behind");
+
+    restore(&mut pair.source);
+    write(&pair.source, "orders", "second:new");
+    overwrite_until_gone(&pair.source, "2=z");
+    pair.start_copy(&[]).wait_for_line(0, "other records than the mirror at the offsets 1 to 2");
+}
+
+#[test]
+fn client_cannot_take_the_name_of_a_deleted_mirror_by_asking_for_it() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    pair.copy_once();
+    run(&pair.target, "topic delete orders --yes").ok();
+
+    let asked = ["orders", "other"].map(|name| MetadataRequestTopic::default().with_name(Some(named(name))));
+    let request =
+        MetadataRequest::default().with_topics(Some(asked.into())).with_allow_auto_topic_creation(true);
+    block_on(async { pair.target.peer().await.call(&request).await.unwrap() });
+    let topics = run(&pair.target, "topic list -o plain").ok();
+    assert!(topics.contains("other") && !topics.contains("orders"), "{topics}");
+
+    pair.copy_once();
     assert_eq!(records(&pair.target, "orders", ""), "0=a");
 }
 

@@ -38,7 +38,7 @@ fn promotion_copies_groups_and_settings_a_last_time_and_can_be_repeated() {
     assert_eq!(committed(&pair.target, "billing"), Some(2));
     assert!(run(&pair.target, "topic describe orders").ok().contains("retention.ms"));
 
-    assert!(pair.mirror("promote orders").ok().contains("orders: already writable"));
+    assert!(pair.mirror("promote orders").ok().contains("orders: already promoted"));
     assert_fails(pair.mirror("promote missing"), "does not exist");
 }
 
@@ -51,7 +51,7 @@ fn running_command_drops_a_promoted_topic_and_goes_on_with_the_others() {
     pair.mirror("promote payments --quiet-for 0s").ok();
 
     write(&pair.source, "payments", "late");
-    copy.wait_for_line(0, "payments: not copied, because the target's topic was promoted");
+    copy.wait_for_line(0, "payments: no longer copied, because it was promoted");
     write(&pair.source, "orders", "b");
     assert_eq!(pair.wait_for_same_records(""), "0=b");
     assert_eq!(records(&pair.target, "payments", ""), "0=a");
@@ -134,7 +134,7 @@ fn forced_promotion_needs_no_source_aborts_its_transactions_and_says_what_may_be
 
     let promoted = run(&pair.target, "mirror promote orders --force --yes").ok();
     for line in [
-        "orders-0 lacks any records that the source had from offset 2 on",
+        "orders-0 may lack records from offset 2 on",
         "exactly-once is not kept",
         "orders-0: aborted the open transaction from offset 0 on",
     ] {
@@ -148,4 +148,49 @@ fn forced_promotion_needs_no_source_aborts_its_transactions_and_says_what_may_be
     // A repetition must not abort the transactions of the target's own producers.
     open_transaction(&pair.target, "own");
     assert!(!run(&pair.target, "mirror promote orders --force --yes").ok().contains("aborted"));
+}
+
+#[test]
+fn topic_that_never_was_a_mirror_prevents_the_promotion_of_all() {
+    let pair = Pair::start();
+    write(&pair.source, "payments", "a");
+    run(&pair.target, "topic create payments").ok();
+    pair.copy_once();
+
+    for force in ["", "--force --yes"] {
+        assert_fails(pair.mirror(&format!("promote orders payments {force}")), "never was a mirror");
+    }
+    assert!(is_mirror(&pair));
+}
+
+#[test]
+fn promotion_warns_of_groups_that_stay_at_the_source_or_were_deleted_there() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "first second");
+    create_group(&pair.source, "reset");
+    let _member = start_member(&pair.source, "second");
+    let _copy = pair.start_copy(&[]);
+    eventually_blocking("the group is copied", || committed(&pair.target, "reset").is_some());
+    run(&pair.source, "group delete reset --yes").ok();
+
+    let promoted = pair.mirror("promote orders --quiet-for 0s --exclude-groups billing");
+    for warning in ["\"billing\" still reads the source", "\"reset\" has offsets for orders in the target"] {
+        assert!(promoted.code == 0 && promoted.stderr.contains(warning), "{promoted:?}");
+    }
+}
+
+#[test]
+fn consumers_can_move_before_the_producers() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "first second");
+    create_group(&pair.source, "billing");
+    let _copy = pair.start_copy(&[]);
+    eventually_blocking("the group is copied", || committed(&pair.target, "billing") == Some(1));
+
+    let member = start_member(&pair.target, "second");
+    write(&pair.source, "orders", "third");
+    pair.mirror("promote orders --quiet-for 0s --exclude-groups billing").ok();
+    write(&pair.target, "orders", "fourth");
+    member.wait_for_line(0, "fourth");
+    assert_eq!(["first", "second", "third"].map(|value| member.lines_with(0, value)), [0, 1, 1]);
 }

@@ -160,7 +160,7 @@ fn promotion_can_be_repeated_and_ends_all_other_changes() {
     }
 
     assert!(change(&broker, "copy", &[Synced { at_ms: 2000 }]).unwrap_err().is(ErrorCode::PolicyViolation));
-    assert!(!stored(&broker, "copy").to_string().contains("mirror"));
+    assert!(!stored(&broker, "copy").to_string().contains("\"mirror\""));
     broker.run_with(&["topic", "produce", "copy"], "own\n").ok();
 }
 
