@@ -6,6 +6,7 @@ pub mod run;
 pub mod status;
 
 use std::path::PathBuf;
+use std::sync::OnceLock;
 
 use ketcd_mirror::clusters::{Clusters, at_source};
 use ketcd_mirror::selection::Selection;
@@ -37,7 +38,7 @@ pub struct SourceArgs {
     from_config: Option<PathBuf>,
     /// The file may be a pipe, which can be read only once.
     #[arg(skip)]
-    settings: std::sync::OnceLock<ClientSecurityArgs>,
+    settings: OnceLock<ClientSecurityArgs>,
 }
 
 impl SourceArgs {

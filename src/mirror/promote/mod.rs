@@ -8,9 +8,12 @@ mod affected_groups;
 pub mod forced;
 mod warnings;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use ketcd_admin::client::by_leader;
+use ketcd_admin::client::incomplete::Gaps;
 use ketcd_admin::client::offsets::ByPartition;
 use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
@@ -153,7 +156,7 @@ async fn stable_source_ends(source: &mut Cluster, names: &[String]) -> Outcome<E
 async fn source_extents(source: &mut Cluster, names: &[String]) -> Outcome<ByPartition<Extent>> {
     let names: Vec<&str> = names.iter().map(String::as_str).collect();
     let read = retry_with_failover(source.timeout, async || {
-        source.gaps = Default::default();
+        source.gaps = Gaps::default();
         source.refresh(Some(&names), false).await?;
         let topics = names.iter().map(|name| source.known_topic(name)).collect::<Outcome<Vec<_>>>()?;
         extents(source, &topics).await.into_iter().map(|(key, extent)| Ok((key, extent?))).collect()
@@ -236,8 +239,8 @@ async fn wait_for_leaders(target: &mut Cluster, names: &[String]) -> Outcome {
     let listed: Vec<&str> = names.iter().map(String::as_str).collect();
     let all_know = retry_with_failover(target.timeout, async || {
         let topics = &target.refresh(Some(&listed), false).await?.topics;
-        let leaders = topics.iter().flat_map(|topic| ketcd_admin::client::by_leader(topic).into_keys());
-        for leader in leaders.collect::<std::collections::BTreeSet<_>>() {
+        let leaders = topics.iter().flat_map(|topic| by_leader(topic).into_keys());
+        for leader in leaders.collect::<BTreeSet<_>>() {
             let marks = mirrors::marks(target.broker(leader).await?, names.to_vec()).await;
             let marks = marks.inspect_err(|_| target.disconnect(leader))?;
             if marks.values().any(|mark| matches!(mark, Ok(Some(_)))) {

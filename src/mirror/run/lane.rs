@@ -158,9 +158,9 @@ impl Reader {
             let parcel = parcel_of(&job, data, asked_ms, now_ms);
             let has_batches = parcel.as_ref().is_some_and(|parcel| !parcel.batches.is_empty());
             if has_batches {
-                served.push(job)
+                served.push(job);
             } else {
-                self.jobs.push(job)
+                self.jobs.push(job);
             }
             parcels.extend(parcel);
         }
