@@ -7,6 +7,7 @@
 
 use std::io;
 use std::path::Path;
+use std::sync::Arc;
 
 use imbl::OrdMap;
 use imbl::ordmap::DiffItem;
@@ -103,16 +104,17 @@ fn different(image: &ClusterImage, other: &ClusterImage) -> ClusterImage {
         topic_values: entries(&image.topic_values, &other.topic_values),
         configs: entries(&image.configs, &other.configs),
         revisions: entries(&image.revisions, &other.revisions),
-        acls: if image.acls == other.acls { Default::default() } else { image.acls.clone() },
+        acls: Arc::new(entries(&image.acls, &other.acls)),
         ..image.clone()
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use ketcd_base::types::{LeaderEpoch, PartitionEpoch, TopicId};
+    use ketcd_security::authorizer::{
+        AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+    };
 
     use super::*;
     use crate::image::{ConfigEntity, PartitionImage};
@@ -121,6 +123,36 @@ mod tests {
         let leader_epoch = LeaderEpoch(epoch);
         let partition_epoch = PartitionEpoch(epoch.into());
         PartitionImage { leader_epoch, partition_epoch, ..PartitionImage::default() }
+    }
+
+    fn topic(name: &str) -> ResourcePattern {
+        ResourcePattern { kind: ResourceType::Topic, pattern: PatternType::Literal, name: name.into() }
+    }
+
+    fn allow_reading(image: &mut ClusterImage, name: &str) {
+        let entry = AclEntry {
+            principal: "User:alice".into(),
+            host: "*".into(),
+            operation: Operation::Read,
+            permission: Permission::Allow,
+        };
+        Arc::make_mut(&mut image.acls).insert(topic(name), Arc::new([entry].into()));
+    }
+
+    #[test]
+    fn change_of_acls_names_only_the_resources_that_changed() {
+        let mut before = ClusterImage::default();
+        allow_reading(&mut before, "kept");
+        allow_reading(&mut before, "removed");
+        let mut after = before.clone();
+        allow_reading(&mut after, "added");
+        Arc::make_mut(&mut after.acls).remove(&topic("removed"));
+
+        let change = Change::between(&before, &after, 0);
+
+        let written: Vec<_> = change.written.entries.keys().filter(|key| key.contains("acls/")).collect();
+        assert!(matches!(written[..], [key] if key.ends_with("added")), "{written:?}");
+        assert!(matches!(&change.deleted[..], [key] if key.ends_with("removed")), "{:?}", change.deleted);
     }
 
     #[test]

@@ -5,12 +5,13 @@
 #[cfg(test)]
 mod tests;
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::net::{IpAddr, Ipv6Addr};
 use std::ops::Bound;
 use std::sync::Arc;
 
+use imbl::OrdMap;
 use ipnet::IpNet;
 use ketcd_base::types::enumeration;
 use serde::{Deserialize, Serialize};
@@ -126,8 +127,9 @@ pub struct MalformedSubnet(String);
 /// An ACL with its resource.
 pub type Acl = (ResourcePattern, AclEntry);
 
-/// All ACLs of a cluster.
-pub type Acls = BTreeMap<ResourcePattern, Arc<BTreeSet<AclEntry>>>;
+/// All ACLs of a cluster. Copies share their unchanged parts, because each change makes a new copy while
+/// requests still hold the older ones.
+pub type Acls = OrdMap<ResourcePattern, Arc<BTreeSet<AclEntry>>>;
 
 /// The client whose request is authorized.
 #[derive(Debug, Clone, Copy)]

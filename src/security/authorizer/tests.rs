@@ -148,6 +148,19 @@ fn naive(config: &AccessConfig, acls: &Acls, client: Client<'_>, operation: Oper
     !denied && mine().any(|rule| rule.permission == Permission::Allow && enough.contains(&rule.operation))
 }
 
+#[test]
+fn each_prefix_is_found_among_thousands_of_patterns() {
+    let reading = rule("User:alice", ANY, Operation::Read, Permission::Allow);
+    let has_acl = |prefix: &str| prefix.parse::<u32>().unwrap() % 3 != 0;
+    let prefixes = (1..5_000).map(|number| number.to_string()).filter(|prefix| has_acl(prefix));
+    let acls = acls(prefixes.map(|prefix| (topic(PatternType::Prefixed, &prefix), reading.clone())));
+
+    for name in (1..5_000).map(|number| number.to_string()) {
+        let expected = (1..=name.len()).filter(|&length| has_acl(&name[..length])).count();
+        assert_eq!(matching(&acls, ResourceType::Topic, &name).len(), expected, "{name}");
+    }
+}
+
 fn any_name() -> impl Strategy<Value = String> {
     // A plain `&str` would compile the pattern again for every value.
     prop::string::string_regex("[abé]{0,5}").unwrap()
