@@ -37,7 +37,7 @@ bench-mirror: build-needs $(if $(BROKER),,dist)
 	KETCD_BENCH_BROKER=$(abspath $(or $(BROKER),target/dist/ketcd)) KETCD_BENCH_ROUNDS=$(or $(ROUNDS),3) \
 		$(CARGO) test --locked --bench mirror -- $(GB)
 
-# Count the broker's instructions for a request with callgrind.
+# Count the broker's instructions, allocations and system calls for a request with callgrind.
 bench-instructions: build-needs
 	@$(SETUP)/valgrind.sh
 	benches/instructions.sh
