@@ -55,7 +55,7 @@ timeout 120 grep -q 'listening on' <(tail -f --pid=$! -n +1 "$work/registry.log"
 export SSL_CERT_FILE=$work/cert.pem REGISTRY=127.0.0.1:5000/Owner/Ketcd
 pushed=127.0.0.1:5000/owner/ketcd
 
-# write_archive NAME PROCESSOR ARCHITECTURE: an archive like that of `release.sh images`, whose file /name says what it is.
+# write_archive NAME PROCESSOR ARCHITECTURE: an archive as `release.sh images` writes it, whose file /name says what it is.
 write_archive() {
     local container file=$artifacts/$1-image-$version-linux-$2.tar
     container=$(buildah from scratch)

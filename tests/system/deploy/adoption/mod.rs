@@ -9,7 +9,7 @@ use harness::{peers, repository, skip};
 
 use super::container::Container;
 
-/// The variables of self-hosted Sentry's Kafka, except for those of its text logs.
+/// The variables of self-hosted Sentry's Kafka, without the variables that configure its text logs.
 const SENTRY: &str = "KAFKA_PROCESS_ROLES=broker,controller KAFKA_NODE_ID=1001 \
     KAFKA_CONTROLLER_QUORUM_VOTERS=1001@127.0.0.1:29093 KAFKA_CONTROLLER_LISTENER_NAMES=CONTROLLER \
     CLUSTER_ID=MkU3OEVBNTcwNTJENDM2Qk KAFKA_INTER_BROKER_LISTENER_NAME=PLAINTEXT \
