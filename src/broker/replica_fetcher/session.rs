@@ -27,7 +27,8 @@ pub struct Session {
     id: i32,
     epoch: i32,
     partitions: HashMap<PartitionId, SessionPartition>,
-    changed: BTreeSet<PartitionId>,
+    /// What the next request names, apart from repeated entries and partitions that were removed since.
+    changed: Vec<PartitionId>,
     forgotten: BTreeSet<PartitionId>,
     /// Requests sent.
     sent: u64,
@@ -78,13 +79,12 @@ impl Session {
             return;
         }
         self.partitions.insert(key, SessionPartition { asked, since: None });
-        self.changed.insert(key);
+        self.changed.push(key);
         self.forgotten.remove(&key);
     }
 
     /// Removes a partition.
     pub fn forget(&mut self, key: PartitionId) {
-        self.changed.remove(&key);
         if self.partitions.remove(&key).is_some() {
             self.forgotten.insert(key);
         }
@@ -101,7 +101,10 @@ impl Session {
         if is_full {
             self.changed.extend(self.partitions.keys());
         }
-        for key in std::mem::take(&mut self.changed) {
+        self.changed.sort_unstable();
+        self.changed.dedup();
+
+        for key in self.changed.drain(..) {
             let (topic, _) = key;
             if let Some(partition) = self.partitions.get_mut(&key) {
                 partition.since.get_or_insert(number);
@@ -237,6 +240,20 @@ mod tests {
         let request = session.request();
         assert_eq!(named(&request), [(1, 0, 3)]);
         assert!(request.forgotten_topics.is_empty());
+    }
+
+    #[test]
+    fn request_names_each_changed_partition_once_with_its_last_position() {
+        let mut session = begun();
+        session.put(key(1, 1), asked(1, 6));
+        session.put(key(2, 0), asked(0, 8));
+        session.put(key(1, 0), asked(0, 1));
+        session.put(key(1, 1), asked(1, 7));
+        session.forget(key(1, 0));
+
+        let request = session.request();
+        assert_eq!(named(&request), [(1, 1, 7), (2, 0, 8)]);
+        assert_eq!(request.forgotten_topics[0].partitions, [0]);
     }
 
     #[test]

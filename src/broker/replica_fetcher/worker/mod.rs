@@ -14,6 +14,7 @@ mod partitions;
 mod pending_io;
 
 use std::collections::{BTreeSet, VecDeque};
+use std::pin::pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
@@ -69,8 +70,9 @@ pub(super) struct Worker {
     inbox: Arc<Inbox>,
     client_id: String,
     partitions: HashMap<PartitionId, FollowedPartition>,
-    /// Partitions whose position may differ from the one in the session.
-    moved: BTreeSet<PartitionId>,
+    /// Partitions whose position may differ from the one in the session. A partition may be listed more than
+    /// once, which costs less than a set would for each response.
+    moved: Vec<PartitionId>,
     pausing: BTreeSet<(Instant, PartitionId)>,
     jobs: FuturesUnordered<Job>,
     session: Session,
@@ -90,7 +92,7 @@ impl Worker {
             inbox,
             client_id,
             partitions: HashMap::default(),
-            moved: BTreeSet::new(),
+            moved: Vec::new(),
             pausing: BTreeSet::new(),
             jobs: FuturesUnordered::new(),
             session: Session::default(),
@@ -233,12 +235,13 @@ impl Worker {
     async fn fetch_over(&mut self, mut connection: ReplicaConnection, address: &Arc<str>) -> Ended {
         self.session = Session::new(self.session.id());
         self.empty_responses = 0;
-        self.moved.extend(self.partitions.keys());
+        self.moved = self.partitions.keys().copied().collect();
 
         let mut pending = VecDeque::new();
         let mut has_interrupted = false;
         let mut next_check = tokio::time::Instant::now() + CHECK_INTERVAL;
         let mut unchecked = Vec::new();
+        let mut timer = pin!(tokio::time::sleep_until(next_check));
         loop {
             self.apply_changes();
             if self.is_connection_obsolete(address) {
@@ -273,6 +276,12 @@ impl Worker {
             let next_deadline = pending.front().map(PendingFetch::next_deadline);
             let next_pause = self.pausing.first().map(|(until, _)| *until);
             let wake_at = [next_deadline, next_pause].into_iter().flatten().fold(next_check, Instant::min);
+            // Each request moves the deadline further away. A timer that fires too early is harmless, and
+            // cheaper than a new one for each request.
+            if wake_at < timer.deadline() || timer.is_elapsed() {
+                timer.as_mut().reset(wake_at);
+            }
+
             tokio::select! {
                 biased;
                 response = connection.receive(), if connection.under_way() > 0 => {
@@ -296,7 +305,7 @@ impl Worker {
                     self.apply_result(job.key, &job.followed, job.result);
                 }
                 () = self.inbox.changed(self.kind) => {}
-                () = tokio::time::sleep_until(wake_at) => {}
+                () = &mut timer => {}
             }
 
             if let Some(oldest) = pending.front_mut()

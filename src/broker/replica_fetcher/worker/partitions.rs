@@ -91,7 +91,7 @@ impl Worker {
         };
 
         self.partitions.insert(key, FollowedPartition { followed, state, failures, high_watermark: None });
-        self.moved.insert(key);
+        self.moved.push(key);
         state
     }
 
@@ -154,7 +154,7 @@ impl Worker {
             self.pausing.remove(&(until, key));
             if let Some(entry) = self.partitions.get_mut(&key) {
                 entry.state = FetchState::New;
-                self.moved.insert(key);
+                self.moved.push(key);
             }
         }
     }
@@ -270,7 +270,7 @@ impl Worker {
             && asked.current_leader_epoch == entry.followed.epoch.get()
             && asked.fetch_offset == partition.log().log_end_offset().get();
         if !is_current {
-            self.moved.insert(key);
+            self.moved.push(key);
             return;
         }
 

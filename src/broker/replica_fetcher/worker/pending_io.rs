@@ -30,7 +30,7 @@ impl Worker {
     pub(super) fn begin_job(&mut self, key: PartitionId, access: ResponseApplied) {
         let Some(entry) = self.partitions.get_mut(&key) else { return };
         entry.state = FetchState::Busy;
-        self.moved.insert(key);
+        self.moved.push(key);
         let followed = entry.followed.clone();
         self.jobs.push(Box::pin(async move { FinishedJob { key, followed, result: access.await } }));
     }
@@ -64,7 +64,7 @@ impl Worker {
             return;
         }
 
-        self.moved.insert(key);
+        self.moved.push(key);
         match result {
             Ok(()) => {
                 entry.state = FetchState::Ready;
