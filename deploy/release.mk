@@ -1,20 +1,10 @@
 # The targets that build what a release ships. The Makefile includes this file.
 
-HOST_TUPLE = $(shell rustc --print host-tuple)
-
 .PHONY: dist static image packages release release-program release-images release-chart release-checksums release-push release-scripts
 
-# Build target/dist/ketcd with link-time optimisation, for images and measurements.
-dist: build-needs
-	$(CARGO) build --profile dist --locked
-
-# Build target/static/ketcd as `dist` does, with the C library in it. With --target, the flag does not reach the compiler's plug-ins.
-# By default two crates look a function up with dlsym, which finds nothing in a static program. Then getrandom needs /dev/urandom, and
-# rustix does not find the vDSO, so that it reads the clock with a system call. Its feature `runtime` links that function.
-static: build-needs
-	RUSTFLAGS='-C target-feature=+crt-static --cfg getrandom_backend="linux_getrandom"' \
-	$(CARGO) build --profile dist --locked --target $(HOST_TUPLE) --features rustix/runtime
-	install -D $(TARGET_DIR)/$(HOST_TUPLE)/dist/ketcd $(TARGET_DIR)/static/ketcd
+# Build target/dist/ketcd with link-time and profile-guided optimisation, or target/static/ketcd, which also has the C library in it.
+dist static: build-needs
+	CARGO='$(CARGO)' deploy/dist.sh $@
 
 # Build both images from source, with Docker or buildah, and run the README's first commands against each.
 image:
