@@ -60,8 +60,7 @@ impl Clusters {
                 "when all brokers run this version: ketcd cluster features {MIRROR_VERSION}=1"
             )));
         }
-        Err(error
-            .help("-b must name a cluster of ketcd that is newer than 0.6.0, and --from the cluster to copy"))
+        Err(error.help("-b must name a cluster of ketcd 0.7.0 or later, and --from the cluster to copy"))
     }
 
     /// Lets brokers that did not respond earlier be asked again.
