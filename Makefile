@@ -39,7 +39,7 @@ smoke: build-needs smoke-peers ## Run twenty tests with real clients, a real etc
 
 test-all: export KETCD_NO_SKIPS ?= 1
 test-all: build-needs ## Run the lints and all tests, with all clients and servers (needs root, or KETCD_NO_SKIPS=0)
-	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long image-sources apt-locks
+	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long image-sources apt-locks dist-script
 
 release-check: ## Run all that a release must pass, but not again what has passed on this commit (takes hours)
 	@$(SETUP)/release-check.sh test-all kafka-suite seeded upgrades links chaos operators kubernetes portable macos packages image release-scripts release

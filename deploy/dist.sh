@@ -9,7 +9,7 @@
 cd "$repository"
 
 kind=${1:-}
-cargo=${CARGO:-cargo}
+read -ra cargo <<<"${CARGO:-cargo}"
 host=$(rustc --print host-tuple)
 target=$(realpath --canonicalize-missing "${CARGO_TARGET_DIR:-target}")
 work=$target/$kind-training
@@ -17,9 +17,14 @@ instrumented=$work/$host/dist/ketcd
 profile=$work/ketcd.profdata
 profdata=$(rustc --print sysroot)/lib/rustlib/$host/bin/llvm-profdata
 
-# Cargo ignores the flags of its configuration while this variable is set.
-read -ra flags <<<"${RUSTFLAGS:-}"
+# Cargo ignores the flags of its configuration while one of these variables is set.
+[ -z "${CARGO_ENCODED_RUSTFLAGS:-}" ] || fail "unset CARGO_ENCODED_RUSTFLAGS, and pass your flags in RUSTFLAGS"
+user_flags=${RUSTFLAGS:-}
+read -ra flags <<<"${user_flags//$'\n'/ }"
 unset RUSTFLAGS
+
+# The user's own settings must not reach the training. With a bucket, for example, its brokers would write their cluster there.
+unset "${!KETCD_@}"
 
 # With --target, the flags do not reach the compiler's plug-ins.
 options=(--profile dist --locked --bin ketcd --target "$host")
@@ -32,34 +37,37 @@ case $kind in
         flags+=(-Ctarget-feature=+crt-static '--cfg=getrandom_backend="linux_getrandom"')
         options+=(--features rustix/runtime)
         ;;
-    *) die "usage: dist.sh dist|static" ;;
+    *) fail "usage: dist.sh dist|static" ;;
 esac
 
 # build FOLDER FLAG: builds the program in that target folder, with one more flag for rustc.
 build() {
     local list
-    list=$(printf "'%s', " "${flags[@]}" "$2")
-    "$cargo" build "${options[@]}" --target-dir "$1" --config "target.$host.rustflags = [$list]"
+    list=$(printf "'''%s''', " "${flags[@]}" "$2")
+    "${cargo[@]}" build "${options[@]}" --target-dir "$1" --config "target.$host.rustflags = [$list]"
 }
 
 train() {
     local run=$work/run counts
     rm -rf "$run"
+    echo "taking a profile from three temporary brokers on loopback, for about a minute"
 
     # A process writes its counts when it exits. Without --data, the brokers would be killed at the end.
     LLVM_PROFILE_FILE=$run/%p.profraw "$instrumented" dev --nodes 3 --data "$run/data" -- deploy/train.sh "$instrumented"
     counts=("$run"/*.profraw)
-    [ ${#counts[@]} -gt 3 ] || die "not all brokers have written their counts to $run"
+    [ ${#counts[@]} -gt 3 ] || fail "not all brokers have written their counts to $run"
 
     # The compiler would take a function with a count of zero for a rare one, and optimise it less. With --sparse, the code that the
     # load does not reach, such as compaction, has no profile and is optimised as usual.
-    "$profdata" merge --sparse --output "$profile" "${counts[@]}"
+    "$profdata" merge --sparse --output "$run/merged" "${counts[@]}"
+    mv "$run/merged" "$profile"
     rm -r "$run"
 }
 
-[ -x "$profdata" ] || rustup component add llvm-tools || die "llvm-profdata not found: install Rust's component llvm-tools"
+[ -x "$profdata" ] || rustup component add llvm-tools || true
+[ -x "$profdata" ] || fail "$profdata not found: install Rust's component llvm-tools"
 
 build "$work" -Cprofile-generate
-[ "$profile" -nt "$instrumented" ] || train
+[[ $profile -nt $instrumented && $profile -nt deploy/train.sh ]] || train
 build "$target" "-Cprofile-use=$profile"
 install -D "$target/$host/dist/ketcd" "$target/$kind/ketcd"

@@ -5,7 +5,7 @@ RELEASES := tests/integration/released/versions
 CRATES := $(filter-out sim,$(patsubst src/%/Cargo.toml,%,$(wildcard src/*/Cargo.toml)))
 NEW_SEED := export KETCD_SEED=$${KETCD_SEED:-$$RANDOM$$RANDOM}; echo "KETCD_SEED=$$KETCD_SEED"
 
-.PHONY: broker metadata process clients cluster tiered lint-scripts actionlint deny image-sources apt-locks properties
+.PHONY: broker metadata process clients cluster tiered lint-scripts actionlint deny image-sources apt-locks dist-script properties
 .PHONY: fuzz-smoke fuzz steps torture hostile scale browser pictures groups-long applications chaos links
 .PHONY: bank operators seeded instructions sim-transactions sim-tiering sim-bugs kubernetes arm portable
 .PHONY: kafka-suite macos upgrades record-release real-size peers smoke-peers etcd
@@ -65,6 +65,10 @@ image-sources:
 # Test that the set-up waits for each of apt's locks.
 apt-locks:
 	@$(SETUP)/test-apt-locks.sh
+
+# Test the steps of `make dist`, with stand-ins for the compiler.
+dist-script:
+	@tests/packaging/dist.sh
 
 # --- Longer tests
 
