@@ -57,6 +57,8 @@ test("the overview of a cluster in which a broker was killed", async () => {
 
   process.kill(cluster.pidOf(3), "SIGKILL");
   await sees(page, /not healthy.*broker 3 is offline.*under-replicated/s);
+  // A refresh just after the kill still asks the dead broker, and says so.
+  await eventually(async () => assert.equal(await page.getByText("incomplete:").count(), 0));
   await eventually(async () => assert.equal(await page.locator("canvas").count(), 2));
   await page.screenshot({ path: join(FOLDER, "web-ui.png") });
 });
