@@ -1,6 +1,6 @@
 #!/usr/bin/env bash
 # `make dist-script`: tests deploy/dist.sh on a copy, with small scripts in the place of cargo, rustc, llvm-profdata and ketcd. Each
-# of them adds a line to the file `calls`.
+# build and each training adds a line to the file `calls`.
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/../setup/lib.sh"
 work=$(mktemp -d)
