@@ -41,7 +41,7 @@ spec:
           type: RuntimeDefault
       containers:
         - name: ketcd
-          image: ketcd:0.7.0
+          image: ketcd:0.8.0
           imagePullPolicy: IfNotPresent
           args: [broker]
           # `kubectl describe` shows why a start failed.

@@ -7,7 +7,7 @@ spec:
     spec:
       initContainers:
         - name: metadata
-          image: ketcd:0.7.0
+          image: ketcd:0.8.0
           # Where there is nothing to copy, or it was copied before, it ends at once.
           args: [meta, copy, --if-exists, --data, /data/log]
           terminationMessagePolicy: FallbackToLogsOnError

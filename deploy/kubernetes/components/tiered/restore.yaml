@@ -31,7 +31,7 @@ spec:
               type: RuntimeDefault
           containers:
             - name: ketcd
-              image: ketcd:0.7.0
+              image: ketcd:0.8.0
               imagePullPolicy: IfNotPresent
               args: [meta, restore, $(KETCD_REMOTE_STORAGE_URL), --take-over, --yes]
               terminationMessagePolicy: FallbackToLogsOnError

@@ -107,7 +107,7 @@ spec:
       initContainers:
         # Writes the configuration of etcd. A member with an empty volume joins again if the others know it.
         - name: join
-          image: ketcd:0.7.0
+          image: ketcd:0.8.0
           imagePullPolicy: IfNotPresent
           args:
             - meta
