@@ -97,6 +97,30 @@ async fn replica_that_is_back_before_its_offline_state_is_applied_is_fetched_aga
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn replica_that_was_offline_only_when_a_response_arrived_is_fetched_again() {
+    let config = topic_config();
+    let first = Replica::new(0, 2, &config);
+    let follower = Replica::new(ME, 2, &config);
+    let served = Leader::new(first.partitions.clone());
+    let socket = served.serve().await;
+    let state = record(0, 4, &[0]);
+    let image = image(&[(0, &socket.address)]);
+    first.take(&image, &state);
+    let fetchers = fetchers_with(keys());
+    follow(&fetchers, &follower, &image, &state);
+    eventually("a fetch waits", async || served.asked.lock().iter().any(|asked| asked.0 == 0)).await;
+
+    // The worker has applied the first record by the time that it has the second one.
+    drop(follower.partitions[0].take_offline(OfflineReason::NotWritten));
+    first.partitions.iter().for_each(|partition| lead(partition, 4, &["v"]));
+    equal(&first, &follower, 1).await;
+
+    follower.partitions[0].rejoin();
+    follow(&fetchers, &follower, &image, &state);
+    equal(&first, &follower, 0).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn logs_that_diverge_over_several_epochs_become_equal_in_several_rounds() {
     let config = topic_config();
     let first = Replica::new(0, 2, &config);

@@ -96,12 +96,16 @@ impl Worker {
     fn handle_failure(&mut self, key: PartitionId, failure: &FetchFailure) {
         let Some(entry) = self.partitions.get_mut(&key) else { return };
         let role = Some((entry.followed.leader, entry.followed.epoch));
-        let partition = entry.followed.partition.upgrade().filter(|partition| partition.following() == role);
-        let Some(partition) = partition else {
-            // The role has changed: reconciliation reports the new leader to its worker.
+        let Some(partition) = entry.followed.partition.upgrade() else {
             self.remove_partition(key);
             return;
         };
+        if partition.following() != role {
+            // The partition stays until reconciliation reports its new role. A replica that was offline for a
+            // moment gets the same role again, and then nothing is reported.
+            self.pause_partition(key, tokio::time::Instant::now() + self.backoff(1));
+            return;
+        }
 
         entry.failures += 1;
         let failures = entry.failures;
