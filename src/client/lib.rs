@@ -139,6 +139,12 @@ pub fn with_port(address: &str) -> String {
     }
 }
 
+/// Makes the kernel drop the unsent bytes of `connection` when it is closed, also by the death of this process.
+fn reset_at_end(connection: Connection) -> Result<Connection, ConnectError> {
+    connection.socket.set_zero_linger().map_err(ConnectError::Io)?;
+    Ok(connection)
+}
+
 /// A connection to one broker.
 #[derive(Debug)]
 pub struct BrokerConn {
@@ -177,8 +183,23 @@ impl BrokerConn {
         })
     }
 
+    /// Connects one broker to another. It differs from [`BrokerConn::connect_as`] only in how the connection
+    /// ends: it is reset, so that the kernel does not go on sending a request that was abandoned.
+    pub fn connect_to_peer<'a>(
+        security: &'a ClientSecurity,
+        address: &'a str,
+        client_id: &'a str,
+        timeout: Duration,
+    ) -> BoxFuture<'a, Result<Self, ClientError>> {
+        Box::pin(async move {
+            let address: Arc<str> = with_port(address).into();
+            let connected = net::connect(&address, timeout).await.and_then(reset_at_end);
+            Self::secure(connected, security, address, client_id, timeout).await?.introduce(security).await
+        })
+    }
+
     /// Connects to a broker for a caller that needs to know whether the port refuses connections. It differs
-    /// from [`BrokerConn::connect_as`] only in opening the socket with [`net::probe`].
+    /// from [`BrokerConn::connect_to_peer`] only in opening the socket with [`net::probe`].
     pub fn probe<'a>(
         security: &'a ClientSecurity,
         address: &'a str,
@@ -187,7 +208,7 @@ impl BrokerConn {
     ) -> BoxFuture<'a, Result<Self, ClientError>> {
         Box::pin(async move {
             let address: Arc<str> = with_port(address).into();
-            let connected = net::probe(&address, timeout).await;
+            let connected = net::probe(&address, timeout).await.and_then(reset_at_end);
             Self::secure(connected, security, address, client_id, timeout).await?.introduce(security).await
         })
     }
@@ -498,6 +519,24 @@ mod tests {
         let address = listener.local_addr().unwrap().to_string();
         let error = BrokerConn::connect(&address, "test", Duration::from_millis(30)).await.unwrap_err();
         assert!(matches!(&error, ClientError::Timeout { api, .. } if *api == "ApiVersions"), "{error}");
+    }
+
+    #[tokio::test]
+    async fn connection_between_brokers_is_reset_when_its_request_is_abandoned() {
+        let listener = TcpListener::bind(Ports::reserve().address()).await.unwrap();
+        let address = listener.local_addr().unwrap().to_string();
+        let security = ClientSecurity::default();
+        let request_arrived = async {
+            let (mut socket, _) = listener.accept().await.unwrap();
+            socket.read_u32().await.unwrap();
+            socket
+        };
+        let mut socket = tokio::select! {
+            socket = request_arrived => socket,
+            ended = BrokerConn::connect_to_peer(&security, &address, "test", TIMEOUT) => panic!("{ended:?}"),
+        };
+        let end = socket.read_to_end(&mut Vec::new()).await;
+        assert_eq!(end.unwrap_err().kind(), std::io::ErrorKind::ConnectionReset);
     }
 
     #[tokio::test]

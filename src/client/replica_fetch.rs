@@ -46,7 +46,7 @@ impl ReplicaConnection {
         client_id: &str,
         timeout: Duration,
     ) -> Result<Self, ClientError> {
-        let peer = BrokerConn::connect_as(security, address, client_id, timeout).await?;
+        let peer = BrokerConn::connect_to_peer(security, address, client_id, timeout).await?;
         let version = peer.version_of::<messages::FetchRequest>()?;
         if version < VERSION_MIN {
             return Err(ClientError::NotServed { address: peer.address, api: apis::name(FETCH_KEY) });

@@ -133,7 +133,7 @@ async fn watch(elections: Arc<Elections>, watched: Watched) {
     loop {
         let peer = match connected.take() {
             Some(peer) => Ok(peer),
-            None => BrokerConn::connect_as(security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await,
+            None => BrokerConn::connect_to_peer(security, &watched.address, CLIENT_ID, CONNECT_TIMEOUT).await,
         };
 
         if let Ok(peer) = peer

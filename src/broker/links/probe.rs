@@ -111,7 +111,7 @@ impl Prober {
         let mut connection = match self.connection.take() {
             Some(connection) => connection,
             None => {
-                BrokerConn::connect_as(
+                BrokerConn::connect_to_peer(
                     &self.security,
                     &self.target.address,
                     CLIENT_ID,
