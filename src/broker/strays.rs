@@ -6,7 +6,7 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ketcd_base::types::{BrokerId, TopicId, TopicName, TopicPartition};
+use ketcd_base::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName, TopicPartition};
 use ketcd_base::warn;
 use ketcd_client::reports::{STRAYS, StrayLog};
 use ketcd_log::{Extent, Stray};
@@ -104,10 +104,9 @@ impl StrayLogs {
         let describe = |stray: Stray| {
             let is_open = self.cx.log_dirs.open_stray(&stray).is_some();
             let extent = self.cx.log_dirs.extent(&stray);
-            let extent = extent.inspect_err(|error| {
-                warn!(directory = %stray.directory.display(), %error, "a stray log cannot be read");
-            });
-            let Extent { leader_epoch, end } = extent.ok()?;
+            let unreadable = extent.as_ref().err().map(ToString::to_string);
+            let Extent { leader_epoch, end } =
+                extent.unwrap_or(Extent { leader_epoch: LeaderEpoch(-1), end: Offset::ZERO });
             Some(StrayLog {
                 partition: stray.index?,
                 topic: stray.partition.as_ref().map(|partition| partition.topic.clone()),
@@ -119,6 +118,7 @@ impl StrayLogs {
                 is_open,
                 is_of_deleted_topic: is_of_deleted_topic(&image, &stray),
                 set_aside_ms: stray.set_aside.map(|note| note.at_ms),
+                unreadable,
             })
         };
         let is_of_topic_in_use =
@@ -135,10 +135,10 @@ impl StrayLogs {
         let own = self.cx.log_dirs.on_storage_thread(move || here.stray_logs()).await;
         let mut found = ClusterStrays::default();
         found.logs.extend(own.into_iter().map(|stray| (self.cx.id(), stray)));
-        for (id, strays) in self.peers.lists_of_others(&STRAYS).await {
+        for (id, strays) in self.peers.reports_of_others(&STRAYS).await {
             match strays {
                 Ok(strays) => found.logs.extend(strays.into_iter().map(|stray| (id, stray))),
-                Err(why) => found.incomplete = Some(why),
+                Err(error) => found.incomplete = Some(error.to_string()),
             }
         }
         found

@@ -9,14 +9,14 @@ use ketcd_base::types::{self, LeaderEpoch, TopicId};
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
+use ketcd_protocol::error::ErrorCode;
 
-use super::admin::configs::Resource;
-use super::admin::topic_name;
+use super::admin::configs::{Resource, describe_one};
+use super::admin::{AdminError, topic_name};
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use super::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use super::messages::{
-    ApiVersionsRequest, BrokerId, DescribeConfigsRequest, ListGroupsRequest, ListOffsetsRequest,
-    MetadataRequest, OffsetFetchRequest,
+    ApiVersionsRequest, BrokerId, ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest,
 };
 use super::reports::{LINK, LinkProbe, LinkReport};
 use super::{BrokerConn, ClientError};
@@ -82,26 +82,23 @@ impl BrokerConn {
     }
 
     /// The value of a key in the configuration of this broker; `None` if the key does not exist.
-    pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, ClientError> {
-        let resource = Resource::Broker(id).query(Some(&[name]));
-        let response = self.call(&DescribeConfigsRequest::default().with_resources(vec![resource])).await?;
-        let entry = response
-            .results
-            .into_iter()
-            .flat_map(|result| result.configs)
-            .find(|it| it.name.as_str() == name);
-        Ok(entry.and_then(|entry| entry.value).map(|value| value.to_string()))
+    pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, AdminError> {
+        let entries = describe_one(self, &Resource::Broker(id), Some(&[name])).await?;
+        Ok(entries.into_iter().find(|entry| entry.key == name).and_then(|entry| entry.value))
     }
 
-    /// Tests the link to this broker, which has the id `id`. An earlier version responds without a report.
+    /// Tests the link to this broker, which has the id `id`. A refusal has no report, but shows that the link
+    /// works.
     pub async fn probe_link(
         &mut self,
         id: i32,
         probe: &LinkProbe,
     ) -> Result<Option<LinkReport>, ClientError> {
-        let name = LINK.name_for(serde_json::json!(probe));
-        let report = self.broker_config_entry(id, &name).await?;
-        Ok(report.and_then(|json| LINK.decode(&json).ok()))
+        match self.broker_config_entry(id, &LINK.name_for(serde_json::json!(probe))).await {
+            Ok(report) => Ok(report.and_then(|json| LINK.decode(&json).ok())),
+            Err(AdminError::Refused { .. }) => Ok(None),
+            Err(AdminError::BrokerConn(error)) => Err(error),
+        }
     }
 
     /// The leaders of all partitions.
@@ -137,8 +134,8 @@ impl BrokerConn {
         self.exchange(apis::name(request.api_key), &frame, limit).await
     }
 
-    /// The largest offset that any group of this coordinator committed, by topic and partition. `None` while
-    /// the coordinator loads its groups.
+    /// The largest offset that any group of this coordinator committed, by topic and partition. `None` if
+    /// the coordinator cannot answer for all its groups, for example while it loads them.
     pub async fn largest_committed(&mut self) -> Result<Option<BTreeMap<(String, i32), i64>>, ClientError> {
         const GROUPS_IN_REQUEST: usize = 100;
 
@@ -153,7 +150,13 @@ impl BrokerConn {
             let groups = groups.iter().map(|group| all_topics.clone().with_group_id(group.group_id.clone()));
             let request = OffsetFetchRequest::default().with_groups(groups.collect());
 
-            for topic in self.call(&request).await?.groups.iter().flat_map(|group| &group.topics) {
+            let groups = self.call(&request).await?.groups;
+            // A share group has no committed offsets, and gets this error.
+            let answers = [ErrorCode::None, ErrorCode::GroupIdNotFound].map(ErrorCode::code);
+            if !groups.iter().all(|group| answers.contains(&group.error_code)) {
+                return Ok(None);
+            }
+            for topic in groups.iter().flat_map(|group| &group.topics) {
                 for partition in &topic.partitions {
                     let known =
                         largest.entry((topic.name.to_string(), partition.partition_index)).or_default();
@@ -164,11 +167,11 @@ impl BrokerConn {
         Ok(Some(largest))
     }
 
-    /// The share groups of this coordinator; none while it loads its groups.
-    pub async fn share_groups(&mut self) -> Result<Vec<Arc<str>>, ClientError> {
-        let listed = self.call(&ListGroupsRequest::default()).await?.groups;
-        let share_groups = listed.iter().filter(|it| it.group_type.as_str() == "share");
-        Ok(share_groups.map(|it| it.group_id.as_str().into()).collect())
+    /// The share groups of this coordinator. `None` while it loads its groups.
+    pub async fn share_groups(&mut self) -> Result<Option<Vec<Arc<str>>>, ClientError> {
+        let listed = self.call(&ListGroupsRequest::default()).await?;
+        let share_groups = listed.groups.iter().filter(|it| it.group_type.as_str() == "share");
+        Ok((listed.error_code == 0).then(|| share_groups.map(|it| it.group_id.as_str().into()).collect()))
     }
 
     /// The offset ranges of partitions that this broker leads. Other partitions are left out.

@@ -77,7 +77,7 @@ impl Cluster {
         let entry = self.broker(broker).await?.broker_config_entry(broker, report.name).await?;
         let entry = entry.ok_or_else(|| {
             Error::failure(format!("broker {broker} does not list {what}"))
-                .help("this needs a broker of ketcd, and the DescribeConfigs permission on the cluster")
+                .help("this needs a broker of ketcd")
         })?;
         report.decode(&entry).map_err(|error| {
             Error::failure(format!("broker {broker} lists its {what} in an unknown format: {error}"))

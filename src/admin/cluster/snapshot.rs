@@ -3,8 +3,6 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ketcd_client::BrokerConn;
-use ketcd_client::admin::configs::{Resource, describe_one};
 use ketcd_client::messages::metadata_response::MetadataResponseBroker;
 use ketcd_client::reports::{DeletedTopic, PROBLEMS, ProblemKind, Status, WARNINGS};
 use ketcd_security::authorizer::ResourceType;
@@ -188,14 +186,16 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         seen.disks.insert(id, response.results.iter().map(Disk::of).collect());
     }
     if peer.serves::<DescribeConfigsRequest>() {
-        let problems = peer.broker_config_entry(id, PROBLEMS.name).await?;
-        if problems.is_none() && is_denied(peer, id).await {
-            let text = "not checked for problems: this needs the DescribeConfigs permission on the cluster";
-            let kind = "not_authorized".to_owned();
-            let text = text.to_owned();
-            seen.warnings.push(BrokerProblem { broker: id, kind, count: 1, text });
-            return Ok(());
-        }
+        let problems = match peer.broker_config_entry(id, PROBLEMS.name).await {
+            Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
+                let text =
+                    "not checked for problems: this needs the DescribeConfigs permission on the cluster";
+                let kind = "not_authorized".to_owned();
+                seen.warnings.push(BrokerProblem { broker: id, kind, count: 1, text: text.to_owned() });
+                return Ok(());
+            }
+            problems => problems?,
+        };
         let warnings = peer.broker_config_entry(id, WARNINGS.name).await?;
         // Older brokers and Apache Kafka have no such entries.
         for (listed, all) in [(problems, &mut seen.problems), (warnings, &mut seen.warnings)] {
@@ -205,12 +205,6 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         seen.statuses.extend(status_of(cluster, id).await?.map(|status| (id, status)));
     }
     Ok(())
-}
-
-/// Whether the client lacks the permission to read the broker's configuration.
-async fn is_denied(peer: &mut BrokerConn, id: i32) -> bool {
-    let described = describe_one(peer, &Resource::Broker(id), Some(&[PROBLEMS.name])).await;
-    described.is_err_and(|error| error.is(ErrorCode::ClusterAuthorizationFailed))
 }
 
 /// Parses a list of problems or warnings. An unknown format becomes one with the raw value as text, so that

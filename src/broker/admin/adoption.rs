@@ -60,6 +60,14 @@ impl Admin {
             return Err(ApiError::invalid(why));
         }
         let strays = of_topic(&strays.logs, id);
+        for (broker, StrayLog { directory, unreadable, .. }) in &strays {
+            if let Some(why) = unreadable {
+                return Err(ApiError::invalid(format!(
+                    "broker {broker} cannot read {directory}, which may be the most complete copy ({why}): \
+                     repair that folder, or move it away"
+                )));
+            }
+        }
         if let Some(deleted) = deleted {
             return Ok((id, undelete::adoption(&deleted, id, &strays, unclean)?));
         }
@@ -191,6 +199,7 @@ mod tests {
             is_open: false,
             is_of_deleted_topic: false,
             set_aside_ms: None,
+            unreadable: None,
         };
         (BrokerId(broker), log)
     }

@@ -8,6 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ketcd_base::debug;
 use ketcd_base::types::BrokerId;
 use ketcd_client::reports::{HOLES, HolesQuestion, ReplicaHoles};
 use ketcd_controller::plan::{self, Task, TaskKind};
@@ -21,7 +22,6 @@ use crate::context::BrokerContext;
 use crate::context::image_updates::ImageUpdates;
 use crate::context::partitions::PartitionId;
 use crate::peers::Peers;
-use crate::peers::ReadReport;
 use crate::replicas::Replicas;
 
 /// Pause between two rounds of questions.
@@ -154,9 +154,6 @@ async fn ask(
     }
 
     let name = HOLES.name_for(serde_json::json!(question));
-    match peers.ask_broker(broker, &ReadReport { broker, name: &name }).await.ok()? {
-        Some(json) => HOLES.decode(&json).ok()?,
-        // A version without this report cannot check its log, and counts as intact.
-        None => Some(ReplicaHoles { with_files: 0..i64::MAX, holes: Vec::new(), is_checked: true }),
-    }
+    let report = peers.report_of(broker, &HOLES, &name).await;
+    report.inspect_err(|error| debug!(%error, "a reassignment waits for the check of a log")).ok()?
 }

@@ -25,7 +25,7 @@ use super::{Elections, report_outcomes};
 use crate::context::BrokerContext;
 use crate::context::health::LASTING;
 use crate::context::partitions::PartitionId;
-use crate::peers::{Peers, ReadReport};
+use crate::peers::Peers;
 
 /// Pause between two rounds while partitions wait.
 const PACE: Duration = Duration::from_millis(200);
@@ -154,14 +154,10 @@ async fn ask_for_logs(peers: &Peers, broker: BrokerId, partitions: &[PartitionId
     let mut logs = Vec::new();
     for partitions in partitions.chunks(PARTITIONS_IN_REQUEST) {
         let name = LOGS.name_for(serde_json::json!(partitions));
-        match peers.ask_broker(broker, &ReadReport { broker, name: &name }).await {
-            Ok(Some(json)) => logs.extend(LOGS.decode(&json).unwrap_or_default()),
-            // An earlier version never tells.
-            Ok(None) => {
-                logs.extend(partitions.iter().map(|partition| restored_log(*partition, ComparedLog::OFFLINE)))
-            }
+        match peers.report_of(broker, &LOGS, &name).await {
+            Ok(reported) => logs.extend(reported),
             Err(error) => {
-                debug!(%broker, ?error, "elections wait for the logs of a broker");
+                debug!(%error, "elections wait for the logs of a broker");
                 break;
             }
         }

@@ -13,7 +13,7 @@ use ketcd_replication::reassignment::{self, KnownHoles};
 
 use crate::context::BrokerContext;
 use crate::context::partitions::PartitionId;
-use crate::peers::{Peers, ReadReport};
+use crate::peers::Peers;
 
 /// The replicas of this broker that are known to have holes. This reads no file.
 pub fn own(cx: &BrokerContext) -> Vec<DamagedReplica> {
@@ -27,16 +27,15 @@ pub fn own(cx: &BrokerContext) -> Vec<DamagedReplica> {
     replicas.collect()
 }
 
-/// The damaged replicas of a topic on all brokers.
+/// The damaged replicas of a topic on all brokers that give their report.
 pub(crate) async fn of_topic(peers: &Peers, topic: &TopicImage) -> Vec<DamagedReplica> {
     let brokers = topic.partitions.iter().flat_map(|state| &state.replicas).copied().collect();
-    let mut damaged = on_brokers(peers, brokers).await;
-    damaged.retain(|replica| replica.topic_id == topic.id);
-    damaged
+    let damaged = on_brokers(peers, brokers).await.into_values().flatten();
+    damaged.filter(|replica| replica.topic_id == topic.id).collect()
 }
 
 /// Selects from `partitions` each partition whose preferred replica has damaged records that the leader can
-/// serve.
+/// serve, or may have such records because its broker gives no report.
 pub(crate) async fn with_damaged_preferred(
     peers: &Peers,
     image: &ClusterImage,
@@ -49,33 +48,31 @@ pub(crate) async fn with_damaged_preferred(
         .flatten()
         .collect();
 
+    let reports = on_brokers(peers, brokers).await;
     let mut holes: BTreeMap<PartitionId, KnownHoles> = BTreeMap::new();
-    for replica in on_brokers(peers, brokers).await {
-        holes.entry((replica.topic_id, replica.partition)).or_default().insert(replica.broker, replica.holes);
+    for replica in reports.values().flatten() {
+        let partition = (replica.topic_id, replica.partition);
+        holes.entry(partition).or_default().insert(replica.broker, replica.holes.clone());
     }
 
     let is_damaged = |id: &PartitionId| {
-        let known = image.partition(id.0, id.1).zip(holes.get(id));
-        known.is_some_and(|(state, holes)| reassignment::is_preferred_damaged(state, holes))
+        let Some(state) = image.partition(id.0, id.1) else { return false };
+        let is_unknown = is_imbalanced(image, state)
+            && state.replicas.first().is_some_and(|preferred| !reports.contains_key(preferred));
+        is_unknown || holes.get(id).is_some_and(|holes| reassignment::is_preferred_damaged(state, holes))
     };
     partitions.into_iter().filter(is_damaged).collect()
 }
 
-/// A broker that does not respond, or whose version lacks the report, counts as intact. If it is elected with
-/// damage, it hands over again.
-async fn on_brokers(peers: &Peers, brokers: BTreeSet<BrokerId>) -> Vec<DamagedReplica> {
+/// The damaged replicas of each broker that gives its report.
+async fn on_brokers(peers: &Peers, brokers: BTreeSet<BrokerId>) -> BTreeMap<BrokerId, Vec<DamagedReplica>> {
     let reports = brokers.into_iter().map(|broker| async move {
         if broker == peers.cx.id() {
-            return own(&peers.cx);
+            return Some((broker, own(&peers.cx)));
         }
 
-        match peers.ask_broker(broker, &ReadReport { broker, name: DAMAGED.name }).await {
-            Ok(json) => json.and_then(|json| DAMAGED.decode(&json).ok()).unwrap_or_default(),
-            Err(error) => {
-                debug!(%broker, ?error, "a broker does not report its damaged replicas");
-                Vec::new()
-            }
-        }
+        let report = peers.report_of(broker, &DAMAGED, DAMAGED.name).await;
+        Some((broker, report.inspect_err(|error| debug!(%error, "damaged replicas are unknown")).ok()?))
     });
     join_all(reports).await.into_iter().flatten().collect()
 }

@@ -1,17 +1,15 @@
 //! Short requests to other brokers over Kafka's protocol.
 
 mod pool;
+mod reports;
 
 use std::sync::Arc;
 use std::time::Duration;
 
-use futures_util::future::join_all;
 use ketcd_base::types::BrokerId;
-use ketcd_client::reports::Report;
 use ketcd_client::{BrokerConn, ClientError, Request};
 use ketcd_metadata::image::BrokerImage;
 use ketcd_security::client::ClientSecurity;
-use serde::de::DeserializeOwned;
 
 use self::pool::{ConnectionPools, Registered};
 use super::context::BrokerContext;
@@ -93,49 +91,17 @@ impl Peers {
         let listener = self.cx.inter_broker_listener();
         let address = self.cx.image().brokers.get(&to).and_then(|broker| address_of(broker, listener));
         let Some(address) = address else { return Ok(None) };
-        BrokerConn::connect_as(&self.security, &address, CLIENT_ID, RESPONSE_TIMEOUT).await.map(Some)
+        BrokerConn::connect_to_peer(&self.security, &address, CLIENT_ID, RESPONSE_TIMEOUT).await.map(Some)
     }
 
     /// The other registered brokers.
     pub(super) fn others(&self) -> Vec<BrokerId> {
         self.cx.image().brokers.keys().copied().filter(|id| *id != self.cx.id()).collect()
     }
-
-    /// Reads a list that every other registered broker reports. A version that lacks the report has an empty
-    /// one.
-    pub(super) async fn lists_of_others<T: DeserializeOwned>(
-        &self,
-        report: &Report<Vec<T>>,
-    ) -> Vec<(BrokerId, Result<Vec<T>, String>)> {
-        let lists = self.others().into_iter().map(|id| async move {
-            let list = match self.ask_broker(id, &ReadReport { broker: id, name: report.name }).await {
-                Ok(json) => report
-                    .decode(json.as_deref().unwrap_or("[]"))
-                    .map_err(|error| format!("broker {id} returns an unreadable list: {error}")),
-                // Without an error, its session has ended since the list was made.
-                Err(error) => Err(format!("broker {id} does not respond: {}", error?)),
-            };
-            Some((id, list))
-        });
-        join_all(lists).await.into_iter().flatten().collect()
-    }
 }
 
-/// Reads an entry of a broker's configuration.
-pub(super) struct ReadReport<'a> {
-    pub broker: BrokerId,
-    pub name: &'a str,
-}
-
-impl BrokerRequest for ReadReport<'_> {
-    type Response = Option<String>;
-
-    async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
-        peer.broker_config_entry(self.broker.get(), self.name).await
-    }
-}
-
-/// A request to another broker. It must be idempotent, because it may be sent twice.
+/// A request to another broker. It may be sent twice, and a copy may arrive at any later time. A request that
+/// could then do harm names the state that it may change ([`ketcd_protocol::messages::state_id`]).
 pub(super) trait BrokerRequest: Sync {
     type Response: Send;
 

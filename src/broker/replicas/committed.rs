@@ -225,8 +225,10 @@ impl BrokerRequest for ReadCommitted {
 
     async fn send(&self, coordinator: &mut BrokerConn) -> Result<Committed, ClientError> {
         loop {
-            if let Some(largest) = coordinator.largest_committed().await? {
-                return Ok(Committed { largest, share_groups: coordinator.share_groups().await? });
+            if let Some(largest) = coordinator.largest_committed().await?
+                && let Some(share_groups) = coordinator.share_groups().await?
+            {
+                return Ok(Committed { largest, share_groups });
             }
             tokio::time::sleep(RETRY_AFTER).await;
         }

@@ -8,7 +8,6 @@ use ketcd_client::reports::{REMOVALS, RemovalReport};
 use ketcd_log::{PastRemoval, UNKNOWN_END};
 
 use super::{Reports, why};
-use crate::peers::ReadReport;
 
 /// The rest of the answer is needed most while brokers do not respond.
 const TIMEOUT: Duration = Duration::from_secs(2);
@@ -33,10 +32,7 @@ impl Reports {
         let peers = &self.restore.peers;
         let name = &REMOVALS.name_for(partition);
         let others = peers.others().into_iter().map(|broker| async move {
-            let request = ReadReport { broker, name };
-            let json =
-                tokio::time::timeout(TIMEOUT, peers.ask_broker(broker, &request)).await.ok()?.ok()??;
-            REMOVALS.decode(&json).ok()
+            tokio::time::timeout(TIMEOUT, peers.report_of(broker, &REMOVALS, name)).await.ok()?.ok()
         });
 
         let mut removals = self.own_removals(partition);

@@ -23,8 +23,7 @@
 //!
 //! The reader of a report may be of another version than the broker. A reader ignores fields that it does not
 //! know, and a broker omits an entry that it does not know. So give each new field a default, and expect that
-//! an entry may be missing. For any other change, add a new entry and keep serving the old entry. For
-//! example, `ketcd.restored.report` is served beside the older `ketcd.restored`.
+//! an entry may be missing. For any other change, add a new entry and keep serving the old entry.
 
 mod problems;
 mod repairs;
@@ -100,8 +99,6 @@ pub const DRAIN_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.drain.pla
 /// One report of its logs after a restore of etcd, or one `None` while it cannot give it. Earlier versions
 /// lack this entry.
 pub const RESTORED_LOGS: Report<Vec<Option<RestoredLogs>>> = Report::new("ketcd.restored.report");
-/// What earlier versions use instead: the log of each replica whose record comes from a backup.
-pub const RESTORED_REPLICAS: Report<Vec<RestoredLog>> = Report::new("ketcd.restored");
 /// The response to the [`LinkProbe`] in the argument. Earlier versions lack this entry.
 pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
 /// The logs that can be compared now, among the partitions in the argument. The argument is an array of topic
@@ -292,6 +289,9 @@ pub struct StrayLog {
     /// expires.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub set_aside_ms: Option<Millis>,
+    /// Why its end cannot be read. `leader_epoch` and `end_offset` then mean nothing.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub unreadable: Option<String>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

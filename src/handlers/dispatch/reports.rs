@@ -9,7 +9,7 @@ use ketcd_broker::election::{by_logs, damaged};
 use ketcd_broker::{Broker, links};
 use ketcd_client::reports::{
     DAMAGED, DELETED_TOPICS, HOLES, LINK, LOGS, LOSSES, NODES, OFFLINE_BROKERS, PROBLEMS, REMOVALS,
-    RESTORED_LOGS, RESTORED_REPLICAS, Report, STATUS, STRAYS, WARNINGS,
+    RESTORED_LOGS, Report, STATUS, STRAYS, WARNINGS,
 };
 use ketcd_config::key::Kind;
 use ketcd_config::{ConfigRow, ConfigSource};
@@ -74,11 +74,6 @@ pub static BROKER_REPORTS: LazyLock<Vec<BrokerReport>> = LazyLock::new(|| {
             RESTORED_LOGS,
             |broker| vec![broker.restore.report_logs()],
             "All logs on this broker that a restore of etcd concerns, as JSON; not a setting",
-        ),
-        BrokerReport::new(
-            RESTORED_REPLICAS,
-            |broker| broker.restore.report_replicas(),
-            "Logs on this broker that elect leaders after a restore of etcd, as JSON; not a setting",
         ),
     ]
 });

@@ -266,7 +266,7 @@ fn base_offsets(file_names: &[String]) -> Vec<i64> {
 
 impl Reader<'_> {
     fn read(&self, partition: TopicPartition, checkpoints: &OffsetCheckpoints) -> io::Result<SourceLog> {
-        let topic_id = read_topic_id(self.volume, self.directory).unwrap_or(TopicId::ZERO);
+        let topic_id = read_topic_id(self.volume, self.directory)?.unwrap_or(TopicId::ZERO);
         let names = self.file_names()?;
         if names.iter().any(|name| name.ends_with(SWAP_SUFFIX)) {
             return bad(
@@ -382,7 +382,7 @@ impl Reader<'_> {
         let unconverted = sealed.iter().filter(|base| !converted.contains_key(base));
         Ok(Some(SourceLog {
             partition: partition.clone(),
-            topic_id: read_topic_id(self.volume, self.directory).unwrap_or(TopicId::ZERO),
+            topic_id: read_topic_id(self.volume, self.directory)?.unwrap_or(TopicId::ZERO),
             leader_epoch: LeaderEpoch(stored.latest().unwrap_or(-1)),
             high_watermark: offset(checkpoints.get(Checkpoint::HighWatermark, partition)),
             end: LogEnd { log_start, log_end: active, size_bytes, ..LogEnd::default() },

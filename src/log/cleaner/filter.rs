@@ -207,7 +207,10 @@ pub fn records_from(header: BatchHeader, bytes: Bytes, start: i64) -> Result<(Ba
     }
 
     let plain = records::plain(&header, &bytes)?;
-    let all = records::walk(&plain, header.record_count).map_while(Result::ok);
+    if let Some(error) = records::walk(&plain, header.record_count).find_map(Result::err) {
+        return Err(error.to_string());
+    }
+    let all = records::walk(&plain, header.record_count).flatten();
     let kept = all.filter(|record| header.base_offset + i64::from(record.offset_delta) >= start);
     Ok(match rebuild(&header, kept, header.delete_horizon_ms())? {
         BatchRetention::Part(header, bytes) => (*header, bytes.into()),

@@ -96,8 +96,12 @@ impl LogDirs {
     }
 }
 
+/// A directory that cannot be listed may have logs.
 fn has_logs(directory: &Path) -> bool {
-    let entries = read::directory(directory).unwrap_or_default();
+    let entries = match read::directory(directory) {
+        Ok(entries) => entries,
+        Err(error) => return error.kind() != std::io::ErrorKind::NotFound,
+    };
     let mut names = entries.iter().filter_map(|(path, _)| path.file_name()?.to_str());
     names.any(|name| {
         TopicPartition::from_directory_name(name).is_some() && read::is_directory(&directory.join(name))

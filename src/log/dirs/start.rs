@@ -160,7 +160,7 @@ impl Opened {
                 let end = ends.as_mut().and_then(|ends| ends.remove(&partition));
                 let topic_id = match &end {
                     Some(end) => Some(end.topic_id),
-                    None => read_topic_id(&volume, &entry.name),
+                    None => read_topic_id(&volume, &entry.name).map_err(failed)?,
                 };
                 let found = Found { log_dir: Arc::clone(&log_dir), topic_id, end };
                 match self.found.remove(&partition) {

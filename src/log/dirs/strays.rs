@@ -236,7 +236,8 @@ fn describe(log_dir: &LogDir, name: &str) -> Stray {
     Stray {
         index: partition.as_ref().map(|partition| partition.partition).or_else(|| index_of_stray(name)),
         partition,
-        topic_id: read_topic_id(&log_dir.volume, name),
+        // A stray without an id is neither adopted nor deleted.
+        topic_id: read_topic_id(&log_dir.volume, name).ok().flatten(),
         directory: log_dir.path().join(name),
         size_bytes: size_of_files(&log_dir.volume, name),
         set_aside: SetAsideNote::read(&log_dir.volume, name),

@@ -34,10 +34,11 @@ impl Found {
     }
 }
 
-/// Reads the topic id from a partition's directory. Waits for the disk.
-pub(crate) fn read_topic_id(volume: &Volume, directory: &str) -> Option<TopicId> {
-    let bytes = volume.read(&format!("{directory}/{PARTITION_METADATA}")).ok()??;
-    checkpoint::decode_partition_metadata(&bytes)
+/// Reads the topic id from a partition's directory; `None` if its file is missing or damaged. Waits for the
+/// disk.
+pub(crate) fn read_topic_id(volume: &Volume, directory: &str) -> io::Result<Option<TopicId>> {
+    let bytes = volume.read(&format!("{directory}/{PARTITION_METADATA}"))?;
+    Ok(bytes.and_then(|bytes| checkpoint::decode_partition_metadata(&bytes)))
 }
 
 /// Writes the leader epochs to a partition's directory. Waits for the disk.
@@ -61,7 +62,7 @@ pub(crate) fn write_topic_id(volume: &Volume, directory: &str, id: TopicId) -> i
 
 /// Reads the `ketcd-segments` of a log that is not open. `None` if no list can count in this directory.
 pub(crate) fn read_list(volume: &Volume, partition: &str) -> io::Result<Option<(Header, Rows)>> {
-    let Some((topic_id, stamp)) = read_topic_id(volume, partition).zip(read_stamp(volume)?) else {
+    let Some((topic_id, stamp)) = read_topic_id(volume, partition)?.zip(read_stamp(volume)?) else {
         return Ok(None);
     };
     let header = Header::new(topic_id, stamp);

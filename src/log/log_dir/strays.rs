@@ -96,9 +96,14 @@ impl SetAside<'_> {
 }
 
 impl RenamedStray {
-    /// Reads its topic id and its note from the disk.
+    /// Reads its topic id and its note from the disk. If the id cannot be read, the stray is neither taken
+    /// back nor deleted with its topic.
     pub fn read(volume: &Volume, name: String) -> Self {
-        Self { topic_id: read_topic_id(volume, &name), set_aside: SetAsideNote::read(volume, &name), name }
+        Self {
+            topic_id: read_topic_id(volume, &name).ok().flatten(),
+            set_aside: SetAsideNote::read(volume, &name),
+            name,
+        }
     }
 }
 

@@ -4,7 +4,7 @@ use std::collections::HashMap;
 use std::io;
 use std::sync::Arc;
 
-use ketcd_base::types::{LeaderEpoch, TopicPartition};
+use ketcd_base::types::{LeaderEpoch, TopicId, TopicPartition};
 use ketcd_base::{error, info};
 use uuid::Uuid;
 
@@ -46,12 +46,11 @@ impl Interrupted {
         for copy in self.unfinished.drain(..) {
             let directory = copy.log_dir.path().join(&copy.name);
             match finish(&copy, log_dirs) {
-                Ok(Some(partition)) => {
+                Ok(Some((partition, topic_id))) => {
                     info!(
                         %partition, directory = %copy.log_dir.path().display(),
                         "the interrupted move of a log is complete"
                     );
-                    let topic_id = read_topic_id(&copy.log_dir.volume, &partition.to_string());
                     found.insert(partition, Found { log_dir: copy.log_dir, topic_id, end: None });
                 }
                 Ok(None) => {
@@ -81,8 +80,11 @@ impl Interrupted {
     }
 }
 
-/// Completes one move. Returns the partition, or `None` if the copy must not replace the log.
-fn finish(copy: &Unfinished, log_dirs: &[Arc<LogDir>]) -> io::Result<Option<TopicPartition>> {
+/// Completes one move. Returns the partition and its topic id, or `None` if the copy must not replace the log.
+fn finish(
+    copy: &Unfinished,
+    log_dirs: &[Arc<LogDir>],
+) -> io::Result<Option<(TopicPartition, Option<TopicId>)>> {
     let Some((partition, moved)) = copy.note()? else { return Ok(None) };
     let mut olds = Vec::new();
     for log_dir in log_dirs {
@@ -100,8 +102,9 @@ fn finish(copy: &Unfinished, log_dirs: &[Arc<LogDir>]) -> io::Result<Option<Topi
             olds.push(Arc::clone(log_dir));
         }
     }
+    let topic_id = read_topic_id(&copy.log_dir.volume, &copy.name)?;
     copy.finish(&partition, &moved, &olds)?;
-    Ok(Some(partition))
+    Ok(Some((partition, topic_id)))
 }
 
 /// Whether the log in this directory was used after the copy was made: the disk with the copy was missing at
@@ -113,7 +116,7 @@ fn is_newer(
     moved: &MovedLog,
 ) -> io::Result<bool> {
     let name = partition.to_string();
-    if read_topic_id(&log_dir.volume, &name) != read_topic_id(&copy.log_dir.volume, &copy.name) {
+    if read_topic_id(&log_dir.volume, &name)? != read_topic_id(&copy.log_dir.volume, &copy.name)? {
         return Ok(true);
     }
     let copied = Extent { leader_epoch: LeaderEpoch(moved.leader_epoch), end: offset(moved.log_end) };

@@ -433,3 +433,15 @@ fn newer_of_two_logs_of_a_partition_is_used_and_the_other_one_kept() {
         assert_eq!(names.filter(|name| name.starts_with("t-0.") && name.ends_with("-stray")).count(), 1);
     }
 }
+
+#[test]
+fn log_whose_topic_id_cannot_be_read_is_not_given_to_another_topic() {
+    let mut fixture = Fixture::new();
+    append_ok(&fixture.log(config()), batch(NOW, &[b"old"]));
+    fixture.crash();
+    // A folder in the place of a file cannot be read, even by root.
+    fs::remove_file(fixture.file("partition.metadata")).unwrap();
+    fs::create_dir(fixture.file("partition.metadata")).unwrap();
+
+    assert!(LogDirs::open(fixture.options()).is_err());
+}

@@ -126,3 +126,29 @@ async fn stray_logs_are_deleted_by_topic_id() {
         broker.stop().await;
     }
 }
+
+#[tokio::test]
+async fn adoption_waits_for_a_stray_log_that_cannot_be_read() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let mut peer = connect(&broker.address).await;
+    let old = topic(&mut peer, "unreadable").await;
+    produce_values(&mut peer, &old.name, 0, &["old"]).await;
+    broker.stop().await;
+    std::fs::remove_file(data.path().join("metadata.redb")).unwrap();
+    let broker = OwnBroker::start(data.path(), &["etcd.accept.rollback=true"]).await;
+    let mut peer = connect(&broker.address).await;
+
+    // A folder in the place of a file cannot be read, even by root.
+    let epochs = broker.node().broker().strays.strays()[0].directory.join("leader-epoch-checkpoint");
+    std::fs::remove_file(&epochs).unwrap();
+    std::fs::create_dir(&epochs).unwrap();
+    let id = TopicId::new(old.id).unwrap().to_string();
+    let refused = create_topic(&mut peer, &old.name, -1, &[(TOPIC_ID_CONFIG, &id)]).await;
+    assert!(refused.error_message.as_ref().unwrap().contains("may be the most complete copy"), "{refused:?}");
+
+    std::fs::remove_dir(&epochs).unwrap();
+    assert_eq!(create_topic(&mut peer, &old.name, -1, &[(TOPIC_ID_CONFIG, &id)]).await.error_code, 0);
+    assert_eq!(values_of(fetch(&mut peer, &old.name, 0, 0).await.records.as_ref()), ["old"]);
+    broker.stop().await;
+}

@@ -133,7 +133,7 @@ impl AfterRestore {
         restored.is_empty() && !has_strays
     }
 
-    /// Elects this broker, or one of an earlier version, where its log is the most complete.
+    /// Elects this broker where its log is the most complete.
     async fn elect_by_logs(
         &self,
         image: &ClusterImage,
@@ -141,7 +141,6 @@ impl AfterRestore {
         reports: &LogReports,
         waiting: &mut Waiting,
     ) {
-        let is_sent_here = |leader| leader == self.cx.id() || reports.of_earlier_versions.contains(&leader);
         let mut changes = Vec::new();
         for (id, index) in restored.iter().copied() {
             let Some(topic) = image.topics.get(&id) else { continue };
@@ -150,7 +149,7 @@ impl AfterRestore {
             let rules = ElectionRules { unclean: false, ..self.cx.election_rules(image, topic) };
             let logs = reports.of(image, (id, index));
             match restored::elect(image.at(id, index), rules, &logs) {
-                Some(change) if change.value.value.leader.is_some_and(|leader| is_sent_here(leader.id)) => {
+                Some(change) if change.value.value.leader.is_some_and(|leader| leader.id == self.cx.id()) => {
                     changes.push(change)
                 }
                 Some(_) => {}

@@ -6,7 +6,7 @@ use std::sync::Arc;
 
 use ketcd_base::debug;
 use ketcd_base::types::{BrokerId, Offset, TopicId};
-use ketcd_client::reports::{RESTORED_LOGS, RESTORED_REPLICAS, RestoredLog, RestoredLogs, STRAYS};
+use ketcd_client::reports::{RESTORED_LOGS, RestoredLogs};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_replication::restored::{ComparedLog, ComparedLogs};
 use ketcd_replication::{OfflineReason, Partition, Role};
@@ -14,7 +14,6 @@ use ketcd_replication::{OfflineReason, Partition, Role};
 use super::AfterRestore;
 use crate::context::partitions::PartitionId;
 use crate::election::by_logs::{add_report, compared_log, restored_log};
-use crate::strays::extent_of;
 
 /// The reports of the brokers that have responded.
 #[derive(Debug, Default)]
@@ -22,8 +21,6 @@ pub struct LogReports {
     logs: BTreeMap<PartitionId, ComparedLogs>,
     /// The brokers with complete reports, and their unknown partitions.
     complete: BTreeMap<BrokerId, BTreeSet<PartitionId>>,
-    /// Brokers that do not elect themselves by these reports.
-    pub of_earlier_versions: BTreeSet<BrokerId>,
 }
 
 impl LogReports {
@@ -36,12 +33,7 @@ impl LogReports {
 
     /// What the brokers report about one partition.
     pub fn of(&self, image: &ClusterImage, partition: PartitionId) -> ComparedLogs {
-        // An earlier version does not list every log that has moved to it. If no log is found, it may have
-        // the only one.
-        let is_found = self.logs.get(&partition).is_some_and(|logs| logs.values().any(|log| log.exists()));
-        let is_sure = |broker| is_found || !self.of_earlier_versions.contains(broker);
-        let sure = self.complete.iter().filter(|(broker, _)| is_sure(*broker));
-        let knowing = sure.filter(|(_, unknown)| !unknown.contains(&partition));
+        let knowing = self.complete.iter().filter(|(_, unknown)| !unknown.contains(&partition));
         let mut logs: ComparedLogs = knowing.map(|(broker, _)| (*broker, ComparedLog::NONE)).collect();
 
         // A replica of the backup may be on a broker that has been removed since.
@@ -101,79 +93,37 @@ impl AfterRestore {
         Some(report)
     }
 
-    /// The value of [`RESTORED_REPLICAS`].
-    pub fn report_replicas(&self) -> Vec<RestoredLog> {
-        if self.cx.metadata.is_fenced() {
-            return Vec::new();
-        }
-        let logs = self.logs_of_replicas(&self.cx.image()).into_iter();
-        logs.filter_map(|(partition, log)| Some(restored_log(partition, log?))).collect()
-    }
-
     /// The logs of the partitions that restored records assign to this broker; `None` for those that cannot
     /// be compared now.
     fn logs_of_replicas(&self, image: &Arc<ClusterImage>) -> BTreeMap<PartitionId, Option<ComparedLog>> {
         let log =
             |(id, index): PartitionId| settled_log(self.cx.partitions.topic_by_id(id)?.partition(index)?);
-        self.restored_replicas(image, self.cx.id()).map(|partition| (partition, log(partition))).collect()
+        self.restored_replicas(image).map(|partition| (partition, log(partition))).collect()
     }
 
     /// The reports of all registered brokers about the restore in `image`.
     pub(crate) async fn reports(self: &Arc<Self>, image: &Arc<ClusterImage>) -> LogReports {
         let here = Arc::clone(self);
         let own = self.cx.log_dirs.on_storage_thread(move || here.report_logs()).await;
-        let others = self.peers.lists_of_others(&RESTORED_LOGS).await;
+        let others = self.peers.reports_of_others(&RESTORED_LOGS).await;
 
         let mut reports = LogReports::default();
         for (broker, list) in others.into_iter().chain([(self.cx.id(), Ok(vec![own]))]) {
-            match list.map(|mut list| list.pop()) {
-                Ok(Some(Some(report))) if report.restore == image.position().restore() => {
+            match list.map(|mut list| list.pop().flatten()) {
+                Ok(Some(report)) if report.restore == image.position().restore() => {
                     reports.add(broker, report)
                 }
-                Ok(Some(_)) => {}
-                Ok(None) => reports.of_earlier_versions.extend([broker]),
-                Err(why) => debug!(why, "elections after the restore of etcd wait for a broker"),
+                Ok(_) => {}
+                Err(error) => debug!(%error, "elections after the restore of etcd wait for a broker"),
             }
-        }
-
-        if !reports.of_earlier_versions.is_empty() {
-            self.add_earlier_versions(image, &mut reports).await;
         }
         reports
     }
 
-    /// Makes reports of what brokers of earlier versions list: their replicas and their strays.
-    async fn add_earlier_versions(&self, image: &Arc<ClusterImage>, reports: &mut LogReports) {
-        let mut strays: BTreeMap<_, _> = self.peers.lists_of_others(&STRAYS).await.into_iter().collect();
-        let mut replicas = self.peers.lists_of_others(&RESTORED_REPLICAS).await;
-        replicas.retain(|(broker, _)| reports.of_earlier_versions.contains(broker));
-
-        for (broker, replicas) in replicas {
-            let Ok(replicas) = replicas else { continue };
-            let Some(Ok(strays)) = strays.remove(&broker) else { continue };
-
-            let mut unknown: BTreeSet<_> = self.restored_replicas(image, broker).collect();
-            let strays = strays.iter().filter_map(|stray| {
-                let partition = (stray.topic_id?, stray.partition);
-                let log = ComparedLog { extent: extent_of(stray), may_lead: true };
-                (!unknown.contains(&partition)).then(|| restored_log(partition, log))
-            });
-            let logs: Vec<RestoredLog> = strays.chain(replicas).collect();
-            for log in &logs {
-                unknown.remove(&(log.topic_id, log.partition));
-            }
-            reports.add(broker, RestoredLogs { logs, unknown, is_complete: true, ..RestoredLogs::default() });
-        }
-    }
-
-    /// The partitions that restored records assign to `broker`.
-    fn restored_replicas(
-        &self,
-        image: &Arc<ClusterImage>,
-        broker: BrokerId,
-    ) -> impl Iterator<Item = PartitionId> {
+    /// The partitions that restored records assign to this broker.
+    fn restored_replicas(&self, image: &Arc<ClusterImage>) -> impl Iterator<Item = PartitionId> {
         let is_replica = move |(id, index): &PartitionId| {
-            image.partition(*id, *index).is_some_and(|state| state.replicas.contains(&broker))
+            image.partition(*id, *index).is_some_and(|state| state.replicas.contains(&self.cx.id()))
         };
         self.restored_partitions(image).into_iter().filter(is_replica)
     }

@@ -14,6 +14,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
+use ketcd_base::debug;
 use ketcd_base::types::throttle::SharedThrottle;
 use ketcd_base::types::{BrokerId, Offset};
 use ketcd_client::reports::{HOLES, HolesQuestion, ReplicaHoles};
@@ -27,7 +28,6 @@ use tokio_util::sync::{CancellationToken, DropGuard};
 
 use crate::context::BrokerContext;
 use crate::context::partitions::PartitionId;
-use crate::peers::ReadReport;
 use crate::replicas::Replicas;
 
 /// The pause before a follower repeats its question to the leader. The check of a small log is finished by
@@ -246,10 +246,7 @@ impl Replicas {
         let name = HOLES.name_for(serde_json::json!(question));
 
         let _turn = self.log_checks.questions.acquire().await;
-        match self.peers.ask_broker(broker, &ReadReport { broker, name: &name }).await.ok()? {
-            Some(json) => HOLES.decode(&json).ok()?,
-            // A broker of an earlier version does not have this report. Its log counts as intact.
-            None => Some(ReplicaHoles { with_files: 0..i64::MAX, holes: Vec::new(), is_checked: true }),
-        }
+        let report = self.peers.report_of(broker, &HOLES, &name).await;
+        report.inspect_err(|error| debug!(%error, "a repair waits for the check of a log")).ok()?
     }
 }

@@ -214,7 +214,7 @@ fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Op
         forget_epochs(log)?;
         return begin_without_segments(log, start);
     }
-    if read_topic_id(&log.log_dir().volume, &log.directory()).is_none() {
+    if read_topic_id(&log.log_dir().volume, &log.directory())?.is_none() {
         // `partition.metadata` is written without a sync, so a crash can lose it.
         write_topic_id(log)?;
     }
