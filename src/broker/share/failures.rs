@@ -47,7 +47,7 @@ impl Failures {
         self.0.lock().is_some()
     }
 
-    fn lasting_cause(&self, now: Duration) -> Option<String> {
+    pub fn lasting_cause(&self, now: Duration) -> Option<String> {
         let is_lasting = |it: &&Failing| it.last >= it.first + LASTING && now < it.last + FORGOTTEN_AFTER;
         self.0.lock().as_ref().filter(is_lasting).map(|it| it.cause.clone())
     }

@@ -3,6 +3,10 @@
 //! It checks only the partitions in the session's watch, in their order there. One that had records goes to
 //! the end, so none starves; one that had none leaves the watch until a turn reaches the session (see
 //! [`turns`](super::turns)), so idle partitions cost nothing.
+//!
+//! A partition whose state is stored late comes last: it delivers only to a fetch that would otherwise end
+//! empty. Each request with its acknowledgements waits for that write, which would delay the other
+//! partitions. And a failover delivers its records again until the write is done, so they should be few.
 
 use std::pin::pin;
 use std::sync::Arc;
@@ -39,6 +43,13 @@ struct Found {
     not_ready: Vec<Arc<CachedPartition>>,
 }
 
+/// Whether a check of the partitions takes records from those whose state is stored late.
+#[derive(Clone, Copy, PartialEq, Eq)]
+enum LatePartitions {
+    Skipped,
+    Included,
+}
+
 /// Whether the partitions have the minimum of bytes that a fetch asks for.
 #[derive(Clone, Copy)]
 enum Supply {
@@ -67,8 +78,10 @@ impl Fetch<'_> {
             } else {
                 self.supply(&mut steps, &mut disk_wait).await
             };
-            let found = match (supply, turn) {
-                (Supply::Enough, turn) => self.acquire(&mut steps, &mut disk_wait, turn).await,
+            let mut found = match (supply, turn) {
+                (Supply::Enough, turn) => {
+                    self.acquire(&mut steps, &mut disk_wait, turn, LatePartitions::Skipped).await
+                }
                 (Supply::TooLittle, Some(turn)) => {
                     turn.pass_over(demand);
                     Found::default()
@@ -78,6 +91,10 @@ impl Fetch<'_> {
                     Found::default()
                 }
             };
+            if found.records.is_empty() && !found.not_ready.is_empty() && has_passed(self.time.deadline) {
+                found.records =
+                    self.acquire(&mut steps, &mut disk_wait, None, LatePartitions::Included).await.records;
+            }
             for (held, source, taking) in found.records {
                 deliver(&held, &source, taking, responses);
             }
@@ -103,15 +120,26 @@ impl Fetch<'_> {
     }
 
     /// The source of a partition, if it is ready. The session is in its queue from now on.
-    fn source(&self, held: &CachedPartition) -> Result<Option<LeaderPartition>, FetchError> {
+    fn source(
+        &self,
+        held: &CachedPartition,
+        late: LatePartitions,
+    ) -> Result<Option<LeaderPartition>, FetchError> {
         held.place.enter();
 
         let Some(source) = self.share_groups.readable_source(self.asked, held)? else { return Ok(None) };
-        if source.loaded.is_late() {
+        if source.loaded.is_late() && (late == LatePartitions::Skipped || !self.may_run_ahead(held)) {
             return Ok(None);
         }
         source.partition.watch_as_group(&held.slot.queue);
         Ok(Some(source))
+    }
+
+    /// Whether a partition may deliver records although its state is not stored. That ends when health reports
+    /// the failure, or when another broker may be delivering the same records.
+    fn may_run_ahead(&self, held: &CachedPartition) -> bool {
+        let cx = &self.share_groups.cx;
+        !cx.may_be_deposed() && held.slot.state_failures.lasting_cause(cx.clock.elapsed()).is_none()
     }
 
     /// The supply also counts as enough if the disk takes too long to tell, or if there is a new error.
@@ -123,7 +151,7 @@ impl Fetch<'_> {
 
         let mut supply = Supply::TooLittle;
         for held in self.session.marked() {
-            match self.source(&held) {
+            match self.source(&held, LatePartitions::Skipped) {
                 Ok(Some(source)) => {
                     // After an error, the acquisition finds it again.
                     let available = disk_wait
@@ -148,6 +176,7 @@ impl Fetch<'_> {
         steps: &mut PendingWrites<'_>,
         disk_wait: &mut DiskWait,
         mut turn: Option<Turn>,
+        late: LatePartitions,
     ) -> Found {
         let request = self.asked.request;
         let watch = &self.session.waiter.watch;
@@ -159,7 +188,7 @@ impl Fetch<'_> {
 
         for _ in 0..watch.marked() {
             let Some(held) = watch.take_first().and_then(|key| self.session.fetched(&key)) else { continue };
-            let acquired = disk_wait.measure(pin!(self.acquire_in(&held, steps, &mut taking))).await;
+            let acquired = disk_wait.measure(pin!(self.acquire_in(&held, steps, &mut taking, late))).await;
             let source = match acquired {
                 Ok(Some(source)) => source,
                 failed => {
@@ -207,8 +236,9 @@ impl Fetch<'_> {
         held: &CachedPartition,
         steps: &mut PendingWrites<'_>,
         taking: &mut AcquireRequest,
+        late: LatePartitions,
     ) -> Result<Option<LeaderPartition>, FetchError> {
-        let Some(source) = self.source(held)? else { return Ok(None) };
+        let Some(source) = self.source(held, late)? else { return Ok(None) };
         match source.acquire(steps, taking).await {
             Err(error) if taking.size_bytes == 0 => {
                 *taking = taking.of_next_partition();

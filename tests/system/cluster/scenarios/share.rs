@@ -200,3 +200,31 @@ fn partitions_load_over_few_connections_and_those_without_a_coordinator_do_not_s
         assert_eq!(member.wait().await, [(1..2, 1)], "the acknowledgement is stored late");
     });
 }
+
+/// The frozen broker stays in the ISR of the state's partition for longer than the test may take.
+#[test]
+fn records_are_delivered_while_acknowledgements_wait_for_a_frozen_follower() {
+    scenario::run(async {
+        const STATES: &str = "__share_group_state";
+        let settings = ["state.topic.num.partitions=1", "write.timeout.ms=600000"]
+            .map(|setting| format!("share.coordinator.{setting}"))
+            .to_vec();
+        let Some(mut cluster) = cluster(Options { settings, ..Options::default() }).await else { return };
+        create_jobs(&cluster, 1, &[1]).await;
+        write(&cluster, 0, 1).await;
+        let mut member = member(&cluster).await;
+        assert_eq!(member.wait().await, [(0..1, 1)]);
+        write(&cluster, 0, 1).await;
+
+        let coordinator = cluster.view(STATES).await.partitions[&0].leader;
+        let follower = if coordinator == 2 { 3 } else { 2 };
+        cluster.freeze(follower);
+        let request = member.request(Some(0..1), ACCEPT);
+        let response = member.peer.call(&request).await.unwrap();
+        assert_eq!(response.topics[0].1[0].acknowledge_error, ErrorCode::NotLeaderOrFollower);
+        assert_eq!(acquired(&response), [(1..2, 1)]);
+
+        cluster.thaw(follower);
+        assert_eq!(member.acknowledge(1..2, ACCEPT).await, ErrorCode::None);
+    });
+}
