@@ -103,6 +103,7 @@ pub fn of_append(error: &AppendError) -> ErrorCode {
         AppendError::OutOfOrderSequence { .. } => ErrorCode::OutOfOrderSequenceNumber,
         AppendError::InvalidProducerEpoch { .. } => ErrorCode::InvalidProducerEpoch,
         AppendError::UnverifiedTransaction => ErrorCode::InvalidTxnState,
+        AppendError::OtherTransaction { .. } => ErrorCode::ConcurrentTransactions,
         AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         AppendError::StaleLeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
         AppendError::NotContiguous { .. } => ErrorCode::CorruptMessage,

@@ -135,7 +135,7 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
     for OffsetsOfTopic { name, id, partitions: asked } in topics {
         for place in asked {
             if initialized.get(id).is_some_and(|indexes| indexes.contains(&place.index)) {
-                questions.push((*id, SummarizeState { index: place.index, leader_epoch: 0 }));
+                questions.push((*id, SummarizeState { index: place.index, ..SummarizeState::default() }));
                 partitions.insert((name.to_string(), place.index));
                 places.push(((name.to_string(), place.index), place));
             }
@@ -182,7 +182,11 @@ async fn alter(
             let is_valid =
                 exists.and_then(|id| if offset < NO_START { Err(ErrorCode::InvalidRequest) } else { Ok(id) });
             offsets.extend(is_valid.map(|id| ((id, index), offset)));
-            PartitionOutcome { index, error: is_valid.err().unwrap_or_default(), message: None }
+            PartitionOutcome {
+                index,
+                error: is_valid.err().unwrap_or_default(),
+                ..PartitionOutcome::default()
+            }
         });
         topics.push(AlteredTopic { name, id: id.unwrap_or(TopicId::ZERO), partitions: partitions.collect() });
     }

@@ -6,14 +6,11 @@
 
 use bytes::Bytes;
 use kafka_protocol::protocol::Request;
-use ketcd_base::debug;
-use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::Permissions;
-use ketcd_broker::requests::elements::each;
-use ketcd_broker::transactions::markers::end_of;
 use ketcd_protocol::error::ErrorCode;
-use ketcd_protocol::messages::partition_errors::{PartitionError, PartitionErrors};
-use ketcd_protocol::messages::transactions::{TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse};
+use ketcd_protocol::messages::transactions::{
+    MarkerResult, MarkerResults, TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse,
+};
 use ketcd_security::authorizer::Operation;
 
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, decode, encode};
@@ -33,43 +30,21 @@ impl RawApi for WriteTxnMarkers {
         let is_allowed = permissions.as_ref().is_none_or(may_write);
         permissions.iter().for_each(|permissions| context.log_denied("WriteTxnMarkers", permissions));
         Ok(Reply::Pending(Box::pin(async move {
-            let markers = write_all(&context.broker, &request.markers, is_allowed).await;
+            let results = if is_allowed {
+                context.broker.transactions.write_markers_here(&request.markers).await
+            } else {
+                request.markers.iter().map(denied).collect()
+            };
+            let markers =
+                request.markers.iter().map(|marker| marker.producer.id.get()).zip(results).collect();
             let response = WriteTxnMarkersResponse { markers, ..Default::default() };
             encode::<Self>(&context, &response).map(Into::into)
         })))
     }
 }
 
-/// Returns the result of each partition, by producer id and topic.
-async fn write_all(broker: &Broker, markers: &[TxnMarker], is_allowed: bool) -> Vec<(i64, PartitionErrors)> {
-    let mut writes = Vec::new();
-    for marker in markers {
-        writes.extend(marker.partitions.iter().map(|(topic, index)| (marker, topic, index)));
-    }
-    let results = each(writes, |(marker, topic, index)| async move {
-        let error = if is_allowed {
-            write(broker, marker, topic, index).await
-        } else {
-            ErrorCode::ClusterAuthorizationFailed
-        };
-        PartitionError { index, error }
-    });
-
-    let mut results = results.await.into_iter();
-    let mut by_producer = Vec::with_capacity(markers.len());
-    for marker in markers {
-        let topics = marker.partitions.topics();
-        let topics =
-            topics.map(|(topic, indexes)| (topic.clone(), results.by_ref().take(indexes.len()).collect()));
-        by_producer.push((marker.producer.id.get(), topics.collect()));
-    }
-    by_producer
-}
-
-async fn write(broker: &Broker, marker: &TxnMarker, topic: &str, index: i32) -> ErrorCode {
-    let Err(cause) = broker.transactions.write_marker(topic, index, end_of(marker)).await else {
-        return ErrorCode::None;
-    };
-    debug!(%topic, index, error = %cause, "a marker is refused");
-    cause.code
+fn denied(marker: &TxnMarker) -> MarkerResults {
+    let result = |&index| MarkerResult { index, error: ErrorCode::ClusterAuthorizationFailed, open: None };
+    let topics = marker.partitions.topics();
+    topics.map(|(topic, indexes)| (topic.clone(), indexes.iter().map(result).collect())).collect()
 }

@@ -1,6 +1,7 @@
 //! What the caller of an append says about its batch.
 
 use ketcd_base::types::LeaderEpoch;
+use ketcd_protocol::messages::state_id::StateId;
 
 /// The origin of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -15,6 +16,8 @@ pub enum Origin {
         /// Whether the marker has a higher producer epoch than its transaction (KIP-890). If so, an open
         /// transaction with the marker's epoch is a later transaction.
         has_new_epoch: bool,
+        /// The only open transaction that the marker may end. With `None`, it ends any.
+        may_end: Option<StateId>,
     },
     /// The source of a mirror. The append may have several batches, which keep their offsets.
     Source,

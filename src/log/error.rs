@@ -5,6 +5,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ketcd_base::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId, TopicName};
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::batch::BatchError;
 
 use super::segment::holes::Hole;
@@ -153,6 +154,9 @@ pub enum AppendError {
     /// `INVALID_TXN_STATE`.
     #[error("the batch is not part of an ongoing transaction")]
     UnverifiedTransaction,
+    /// A marker that does not name the producer's open transaction. Kafka: `CONCURRENT_TRANSACTIONS`.
+    #[error("the marker does not name the open transaction")]
+    OtherTransaction { open: StateId },
     /// A marker of a coordinator that was replaced. Kafka: `TRANSACTION_COORDINATOR_FENCED`.
     #[error("the marker has coordinator epoch {got}, but epoch {current} is known")]
     CoordinatorFenced {

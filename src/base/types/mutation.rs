@@ -190,6 +190,8 @@ pub enum Mutation {
     T6OffsetsOfAnyCoordinator,
     /// A late marker ends the next transaction of the producer.
     T7EndsNext,
+    /// A late marker without a new epoch ends the open transaction, although it names another one.
+    T7AnyState,
     /// The marker of a committed transaction is written, but its offsets do not count.
     T8NotApplied,
     /// Partitions that are added to an ongoing transaction are not stored.

@@ -16,6 +16,7 @@ use ketcd_base::{info, warn};
 use ketcd_config::DeliveryRules;
 use ketcd_coordinator::share::partition::{Acquisition, LockOwner, SharePartition, Step};
 use ketcd_coordinator::share::progress::Progress;
+use ketcd_coordinator::share::shard::OTHER_STATE;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::WriteState;
 use ketcd_replication::Partition;
@@ -48,8 +49,8 @@ pub(super) struct Loaded {
     core: Mutex<SharePartition>,
     /// The version that the coordinator has.
     stored: AtomicU64,
-    /// The last version whose write has failed or taken too long. No records are delivered until it is
-    /// stored.
+    /// The last version whose write has failed or taken too long. Until it is stored, the partition
+    /// delivers few records or none ([`fetch`](super::fetch)).
     late: AtomicU64,
     is_dropped: AtomicBool,
     /// No lock or pause ends before this time. It changes only while `core` is locked.
@@ -108,7 +109,10 @@ impl Loaded {
         let batches = core.progress().batches();
         let state_epoch = self.state_epoch;
         let leader_epoch = self.leader_epoch.get();
-        (core.version(), WriteState { index, state_epoch, leader_epoch, start_offset, batches, finished: -1 })
+        (
+            core.version(),
+            WriteState { index, state_epoch, leader_epoch, start_offset, batches, ..WriteState::default() },
+        )
     }
 }
 
@@ -307,6 +311,8 @@ impl ShareGroups {
                     slot.wake();
                 }
             }
+            // The coordinator has changed, or has replaced the state. The next attempt finds out which.
+            Err(OTHER_STATE) => {}
             Err(error) if is_retriable(error) => {
                 loaded.late.fetch_max(version, SeqCst);
                 pause = Some(slot.state_failures.add(self.cx.clock.elapsed(), error.name().to_owned()));

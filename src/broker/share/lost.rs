@@ -66,9 +66,13 @@ impl ShareGroups {
                 partitions.iter().flat_map(|(topic, indexes)| indexes.iter().map(|index| (*topic, *index)));
             let keys: Vec<_> =
                 all.map(|(topic, index)| ShareKey { group: group.clone(), topic, index }).collect();
-            let summaries = keys
-                .iter()
-                .map(|key| self.ask_once(key, SummarizeState { index: key.index, leader_epoch: 0 }, true));
+            let summaries = keys.iter().map(|key| {
+                self.send_to_coordinator(
+                    key,
+                    SummarizeState { index: key.index, ..SummarizeState::default() },
+                    true,
+                )
+            });
             for (key, summary) in keys.iter().zip(join_all(summaries).await) {
                 is_complete &= summary.state_epoch > 0;
                 if summary.error.is_none() && summary.state_epoch == 0 {

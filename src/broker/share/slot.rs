@@ -12,6 +12,7 @@ use ketcd_coordinator::share::ShareKey;
 use ketcd_coordinator::share::progress::Progress;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_replication::fetch_waiter::{GroupWaiter as _, PartitionKey, TopicKey};
 use ketcd_replication::{Acks, Partition};
 use parking_lot::Mutex;
@@ -42,6 +43,8 @@ pub(super) struct Slot {
     load_has_failed: AtomicBool,
     /// When the last load or comparison began that has succeeded.
     checked_at: Mutex<Duration>,
+    /// The state that the share coordinator has named last.
+    stored_state: Mutex<StateId>,
     /// Sessions that wait for records to become available.
     pub queue: Arc<Queue>,
     /// Wakes requests that wait for a load or a write.
@@ -59,6 +62,7 @@ impl Slot {
             is_loading: AtomicBool::new(false),
             load_has_failed: AtomicBool::new(false),
             checked_at: Mutex::default(),
+            stored_state: Mutex::default(),
             queue,
             changed: Notify::new(),
             state_failures: Failures::default(),
@@ -175,7 +179,7 @@ impl ShareGroups {
         partition.ready_before(tokio::time::Instant::now() + Acks::ROLE_TIMEOUT_MAX).await?;
         let epoch = partition.check_leader(None)?;
         let index = slot.key.index;
-        let stored = self.ask_about(slot, SummarizeState { index, leader_epoch: 0 }).await?;
+        let stored = self.ask_about(slot, SummarizeState { index, ..SummarizeState::default() }).await?;
         if let Some(loaded) = slot.usable(epoch)
             && (stored.state_epoch, stored.leader_epoch) == (loaded.state_epoch, epoch.get())
         {
@@ -191,8 +195,13 @@ impl ShareGroups {
         }
 
         let valid_end = self.valid_end(slot, partition, epoch, &stored).await?;
-        let read =
-            ReadState { index, leader_epoch: epoch.get(), checked_epoch: stored.leader_epoch, valid_end };
+        let read = ReadState {
+            index,
+            leader_epoch: epoch.get(),
+            checked_epoch: stored.leader_epoch,
+            valid_end,
+            state: None,
+        };
         let state = self.ask_about(slot, read).await?;
         let mut progress = Progress::of(state.start_offset, &state.batches);
         let is_first_read = progress.start() == NO_START;
@@ -278,6 +287,9 @@ impl ShareGroups {
         slot: &Slot,
         request: Q,
     ) -> Result<Q::Response, ErrorCode> {
-        checked::<Q>(self.ask_once(&slot.key, request, slot.state_failures.are_any()).await)
+        let mut state = *slot.stored_state.lock();
+        let response = self.ask_once(&slot.key, request, &mut state, slot.state_failures.are_any()).await;
+        *slot.stored_state.lock() = state;
+        checked::<Q>(response)
     }
 }

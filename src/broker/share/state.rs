@@ -8,12 +8,13 @@ use ketcd_base::warn;
 use ketcd_coordinator::group::command::{Command, Name, StateChange};
 use ketcd_coordinator::runtime::{AnyCoordinator, IntoCommand};
 use ketcd_coordinator::share::progress::Progress;
-use ketcd_coordinator::share::shard::ShareShard;
+use ketcd_coordinator::share::shard::{OTHER_STATE, ShareShard};
 use ketcd_coordinator::share::{ShareCoordinator, ShareKey};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::{
     DeleteState, InitializeState, NO_START, PartitionRequest, ReadState, SummarizeState,
 };
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_replication::Partition;
 
 use super::ShareGroups;
@@ -57,8 +58,24 @@ where
 }
 
 impl ShareGroups {
-    /// Asks the coordinator of a share partition, if it has one.
+    /// Asks the coordinator of a share partition, if it has one. The request names `state`, so that it is
+    /// harmless if it arrives late. The coordinator's present state replaces `state`, so a request that
+    /// fails with [`OTHER_STATE`] can be repeated immediately.
     pub(super) async fn ask_once<Q: StateRequest>(
+        &self,
+        key: &ShareKey,
+        mut request: Q,
+        state: &mut StateId,
+        is_for_retries: bool,
+    ) -> Q::Response {
+        *request.state() = Some(*state);
+        let mut response = self.send_to_coordinator(key, request, is_for_retries).await;
+        *state = Q::state_after(&mut response).unwrap_or(*state);
+        response
+    }
+
+    /// Sends the request as it is. Only a request that changes nothing may name no state.
+    pub(super) async fn send_to_coordinator<Q: StateRequest>(
         &self,
         key: &ShareKey,
         request: Q,
@@ -82,9 +99,14 @@ impl ShareGroups {
     async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, request: Q) -> Q::Response {
         let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
         let mut pause = PAUSE;
+        let mut state = StateId::default();
         loop {
             let is_retry = pause > PAUSE;
-            let response = self.ask_once(key, request.clone(), is_retry).await;
+            let response = self.ask_once(key, request.clone(), &mut state, is_retry).await;
+            if Q::error(&response) == OTHER_STATE {
+                continue;
+            }
+
             let is_over = tokio::time::Instant::now() >= deadline || self.cx.stopping.is_cancelled();
             if is_over || !is_retriable(Q::error(&response)) {
                 return response;
@@ -115,7 +137,9 @@ impl ShareGroups {
     pub async fn stored_progress(&self, key: &ShareKey) -> Result<Progress, ErrorCode> {
         // A caller's own summary may be seconds old. After a seek, the read would store its outdated leader
         // epoch.
-        let summary = self.ask_with_retries(key, SummarizeState { index: key.index, leader_epoch: 0 }).await;
+        let summary = self
+            .ask_with_retries(key, SummarizeState { index: key.index, ..SummarizeState::default() })
+            .await;
         let leader_epoch = checked::<SummarizeState>(summary)?.leader_epoch;
 
         let read = ReadState { index: key.index, leader_epoch, ..ReadState::default() };
@@ -142,7 +166,7 @@ impl ShareGroups {
                 self.coordinators.ensure_coordinator_topic(&coordinator).await.map_err(|error| error.code)?;
                 let mut requests = Vec::new();
                 for ((topic, index), start_offset) in offsets {
-                    requests.push((topic, InitializeState { index, state_epoch, start_offset }));
+                    requests.push((topic, InitializeState { index, state_epoch, start_offset, state: None }));
                 }
                 let outcomes = self.ask_share_coordinators(group, &requests).await;
 
@@ -157,7 +181,8 @@ impl ShareGroups {
             StateChange::Delete(partitions) => {
                 let mut requests = Vec::new();
                 for (topic, indexes) in partitions {
-                    requests.extend(indexes.into_iter().map(|index| (topic, DeleteState { index })));
+                    requests
+                        .extend(indexes.into_iter().map(|index| (topic, DeleteState { index, state: None })));
                 }
                 self.ask_share_coordinators(group, &requests).await
             }

@@ -67,6 +67,8 @@ pub(super) struct Active<S: Shard> {
     pub timers: Timers<S::Timer>,
     /// Number of the load. Tasks of an earlier load must not change this state.
     pub attempt: u64,
+    /// See [`Context::load_id`](super::Context::load_id).
+    pub load_id: i64,
     /// Requests without a response. Bound: requests in flight, which the server bounds.
     requests: HashMap<Ticket, oneshot::Sender<Reply<S>>>,
     /// Steps that are not in the log yet, with the batches that are missing there. Oldest first.
@@ -84,13 +86,14 @@ pub(super) struct Active<S: Shard> {
 
 impl<S: Shard> Active<S> {
     /// A shard whose state matches the log below `end`.
-    pub fn new(shard: S, attempt: u64, end: Offset) -> Self {
+    pub fn new(shard: S, attempt: u64, load_id: i64, end: Offset) -> Self {
         // No response may be sent before all replayed records are committed.
         let loaded = Output { responses: Vec::new(), tasks: Vec::new(), since: Duration::ZERO };
         Self {
             shard,
             timers: Timers::default(),
             attempt,
+            load_id,
             requests: HashMap::new(),
             queued: VecDeque::new(),
             appended: VecDeque::from([(end, loaded)]),

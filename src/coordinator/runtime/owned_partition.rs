@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
-use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId, task};
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId, random, task};
 use ketcd_base::{error, info};
 use ketcd_protocol::error::ErrorCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -173,6 +173,7 @@ impl<S: Shard> OwnedShard<S> {
         let mut context: Context<'_, S> = Context {
             now: self.shared.now(),
             epoch: self.epoch,
+            load_id: active.load_id,
             batch_bytes_max: self.log.batch_bytes_max(),
             settings: &self.shared.settings.load(),
             image: &self.shared.image.load(),
@@ -416,7 +417,8 @@ impl<S: Shard> OwnedShard<S> {
         if !state.is_loading(attempt) {
             return;
         }
-        *state = State::Active(Box::new(Active::new(shard, attempt, end)));
+        let load_id = random::below(1 << 63).cast_signed();
+        *state = State::Active(Box::new(Active::new(shard, attempt, load_id, end)));
         self.run_step(state, S::loaded);
         self.image_changed();
     }

@@ -126,6 +126,9 @@ pub struct Context<'a, S: Shard> {
     pub now: Now,
     /// The epoch in which this broker leads the partition of the shard.
     pub epoch: LeaderEpoch,
+    /// Differs for each load of the shard, on any broker. So a number that is only counted in memory is
+    /// unique together with this id.
+    pub load_id: i64,
     /// The largest batch that the log accepts: a record must fit into it.
     pub batch_bytes_max: usize,
     /// The coordinator's configuration.

@@ -17,6 +17,7 @@ pub mod partition;
 pub mod progress;
 pub(super) mod records;
 pub mod shard;
+mod state_numbers;
 #[cfg(test)]
 mod tests;
 

@@ -11,17 +11,22 @@ use ketcd_protocol::messages::share_state::{
     DeleteState, InitializeState, LoadedState, NO_START, NOT_CHECKED, PartitionRequest, ReadState,
     StateSummary, SummarizeState, WriteState,
 };
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
 
 use super::ShareKey;
 use super::progress::Progress;
 use super::records::{Record, Snapshot};
+use super::state_numbers::StateNumbers;
 use crate::runtime::{self, Shard, Ticket, ask};
 
 type Context<'a> = runtime::Context<'a, ShareShard>;
 
 /// The leader epoch of a state that no leader has loaded.
 pub(crate) const NO_LEADER: i32 = -1;
+
+/// The error for a request that names another state than the present one. Its response names the present state.
+pub const OTHER_STATE: ErrorCode = ErrorCode::ConcurrentTransactions;
 
 #[derive(Debug, Clone)]
 pub enum Command {
@@ -51,9 +56,10 @@ ask! {
     (ShareKey, SummarizeState) => Summarize -> StateSummary;
 }
 
-#[derive(Debug, Default, PartialEq, Eq)]
+#[derive(Debug, Default)]
 pub struct ShareShard {
-    states: BTreeMap<ShareKey, State>,
+    pub(super) states: BTreeMap<ShareKey, State>,
+    numbers: StateNumbers,
     /// States that depend on updates of Apache Kafka. Compaction would keep only the last of them, so a
     /// snapshot is written immediately.
     updated: BTreeSet<ShareKey>,
@@ -61,7 +67,7 @@ pub struct ShareShard {
 
 /// What is stored about one share partition.
 #[derive(Debug, Clone, PartialEq, Eq)]
-struct State {
+pub(super) struct State {
     state_epoch: i32,
     /// Only the leader of this epoch may write (rule G4).
     leader_epoch: i32,
@@ -118,22 +124,18 @@ impl Shard for ShareShard {
 
     fn step(&mut self, context: &mut Context<'_>, ticket: Ticket, command: Command) {
         let response = match command {
-            Command::Initialize((key, asked)) => {
-                Response::Initialize(outcome(&asked, self.initialize(context, key, &asked)))
-            }
-            Command::Read((key, asked)) => {
-                Response::Read(self.read(context, &key, &asked).unwrap_or_else(|error| asked.refused(error)))
-            }
-            Command::Write((key, asked)) => {
-                Response::Write(outcome(&asked, self.write(context, &key, &asked)))
-            }
+            Command::Initialize(asked) => Response::Initialize(self.change(context, asked, Self::initialize)),
+            Command::Read(asked) => Response::Read(self.change(context, asked, Self::read)),
+            Command::Write(asked) => Response::Write(self.change(context, asked, Self::write)),
             Command::Delete((key, asked)) => {
-                if self.states.remove(&key).is_some() {
-                    context.write(Record::Snapshot(key, None));
-                }
-                Response::Delete(outcome(&asked, Ok(())))
+                // A deletion that finds nothing harms nothing, so it need not name a state.
+                let state = asked.state.filter(|_| self.states.contains_key(&key));
+                Response::Delete(self.change(context, (key, DeleteState { state, ..asked }), Self::delete))
             }
-            Command::Summarize((key, _)) => Response::Summarize(self.summary(&key)),
+            Command::Summarize((key, asked)) => {
+                let state = asked.state.map(|_| self.state_id(context, &key));
+                Response::Summarize(StateSummary { state, ..self.summary(&key) })
+            }
         };
         context.respond(ticket, response);
     }
@@ -145,6 +147,7 @@ impl Shard for ShareShard {
     fn image_changed(&mut self, context: &mut Context<'_>) {
         let image = context.image;
         for (key, _) in self.states.extract_if(.., |key, _| image.is_known_as_deleted(key.topic)) {
+            self.numbers.note_deleted(&key);
             context.write(Record::Snapshot(key, None));
         }
         for key in std::mem::take(&mut self.updated) {
@@ -182,18 +185,38 @@ impl ShareShard {
         })
     }
 
+    fn state_id(&self, context: &Context<'_>, key: &ShareKey) -> StateId {
+        StateId { scope: context.load_id, number: self.numbers.of(key, self.states.contains_key(key)) }
+    }
+
+    /// Applies a request, unless it names another state than the present one.
+    fn change<Q: PartitionRequest>(
+        &mut self,
+        context: &mut Context<'_>,
+        (key, mut asked): (ShareKey, Q),
+        apply: fn(&mut Self, &mut Context<'_>, &ShareKey, &Q) -> Result<Q::Response, ErrorCode>,
+    ) -> Q::Response {
+        let named = *asked.state();
+        let is_admitted = self.state_id(context, &key).admits(named);
+        let done = if is_admitted { apply(self, context, &key, &asked) } else { Err(OTHER_STATE) };
+
+        let mut response = done.unwrap_or_else(|error| asked.refused(error));
+        *Q::state_after(&mut response) = named.map(|_| self.state_id(context, &key));
+        response
+    }
+
     fn initialize(
         &mut self,
         context: &mut Context<'_>,
-        key: ShareKey,
+        key: &ShareKey,
         asked: &InitializeState,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<PartitionOutcome, ErrorCode> {
         let topic = context.image.topic_by_id(key.topic);
         topic.and_then(|topic| topic.partition(key.index)).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-        match self.states.get(&key) {
+        match self.states.get(key) {
             Some(state) if state.state_epoch > asked.state_epoch => return Err(ErrorCode::FencedStateEpoch),
             // A repeated request must not undo what was acknowledged since.
-            Some(state) if state.state_epoch == asked.state_epoch => return Ok(()),
+            Some(state) if state.state_epoch == asked.state_epoch => return Ok(done(asked)),
             _ => {}
         }
         let mut state = State {
@@ -203,9 +226,23 @@ impl ShareShard {
             written_ms: context.now.wall_ms,
             progress: Progress::at(asked.start_offset),
         };
-        state.write(context, &key);
-        self.states.insert(key, state);
-        Ok(())
+        state.write(context, key);
+        self.states.insert(key.clone(), state);
+        self.numbers.note_replaced(key);
+        Ok(done(asked))
+    }
+
+    fn delete(
+        &mut self,
+        context: &mut Context<'_>,
+        key: &ShareKey,
+        asked: &DeleteState,
+    ) -> Result<PartitionOutcome, ErrorCode> {
+        if self.states.remove(key).is_some() {
+            context.write(Record::Snapshot(key.clone(), None));
+        }
+        self.numbers.note_deleted(key);
+        Ok(done(asked))
     }
 
     fn read(
@@ -223,6 +260,9 @@ impl ShareShard {
         };
         if is_fenced {
             return Err(ErrorCode::FencedLeaderEpoch);
+        }
+        if asked.checked_epoch != NOT_CHECKED {
+            self.numbers.note_replaced(key);
         }
         if state.leader_epoch != asked.leader_epoch || asked.valid_end < state.progress.end() {
             state.leader_epoch = asked.leader_epoch;
@@ -243,7 +283,7 @@ impl ShareShard {
         context: &mut Context<'_>,
         key: &ShareKey,
         asked: &WriteState,
-    ) -> Result<(), ErrorCode> {
+    ) -> Result<PartitionOutcome, ErrorCode> {
         let state = self.states.get_mut(key).ok_or(ErrorCode::InvalidRequest)?;
         if asked.leader_epoch < state.leader_epoch {
             return Err(ErrorCode::FencedLeaderEpoch);
@@ -255,7 +295,7 @@ impl ShareShard {
         }
         state.progress.merge(asked.start_offset, &asked.batches);
         state.write(context, key);
-        Ok(())
+        Ok(done(asked))
     }
 
     fn summary(&self, key: &ShareKey) -> StateSummary {
@@ -296,6 +336,6 @@ impl State {
     }
 }
 
-fn outcome(asked: &impl PartitionRequest, done: Result<(), ErrorCode>) -> PartitionOutcome {
-    PartitionOutcome { index: asked.index(), error: done.err().unwrap_or_default(), message: None }
+fn done(asked: &impl PartitionRequest) -> PartitionOutcome {
+    PartitionOutcome { index: asked.index(), ..PartitionOutcome::default() }
 }

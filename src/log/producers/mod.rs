@@ -15,6 +15,7 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{LeaderEpoch, Millis, Offset, Producer, ProducerEpoch, ProducerId};
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::batch::BatchHeader;
 use ketcd_protocol::records::marker::EndMarker;
 use smallvec::SmallVec;
@@ -167,10 +168,14 @@ impl Producers {
                 }
                 Ok(repeated)
             }
-            Origin::Marker { has_new_epoch } => {
+            Origin::Marker { has_new_epoch, may_end } => {
                 let marker = EndMarker::read(header, body);
                 let marker = marker.ok_or(AppendError::InvalidRecord { reason: "a marker is malformed" })?;
-                self.check_marker(header, marker, has_new_epoch).map(|()| None)
+                self.check_marker(header, marker, has_new_epoch)?;
+                match self.open_transaction(header.producer_id, epoch) {
+                    Some(open) if !open.admits(may_end) => Err(AppendError::OtherTransaction { open }),
+                    _ => Ok(None),
+                }
             }
             Origin::Client | Origin::Coordinator | Origin::Source => Ok(None),
         }
@@ -226,14 +231,15 @@ impl Producers {
         (!is_open).then_some(VerificationGuard { leader_epoch, last_marker })
     }
 
-    /// Checks a marker of a transaction coordinator (`ProducerAppendInfo.appendEndTxnMarker`). A repeated
-    /// marker is accepted (rule T7), except if its transaction is over and a later one is open.
-    ///
-    /// Without a new epoch, the two cannot be distinguished. If a connection fails while a request for a
-    /// marker is on its way, the marker is written again, and the first request may arrive after the next
-    /// transaction has begun: then it ends that one. Apache Kafka 4.3 has the same gap in the older protocol
-    /// (below transaction version 2, `ProducerAppendInfo.checkProducerEpoch` refuses only lower epochs), and
-    /// KIP-890 closes it with the new epoch.
+    /// Identifies the open transaction of a producer by its first offset. Another leader may use that offset
+    /// again after a truncation, so the id holds only in one leader epoch.
+    fn open_transaction(&self, producer_id: i64, epoch: LeaderEpoch) -> Option<StateId> {
+        let first_offset = self.entries.get(&producer_id)?.transaction_start?;
+        Some(StateId { scope: epoch.get().into(), number: first_offset })
+    }
+
+    /// Checks the epochs of a marker (`ProducerAppendInfo.appendEndTxnMarker`). A repeated marker is accepted
+    /// (rule T7), except if its epoch shows that the open transaction is a later one.
     fn check_marker(
         &self,
         header: &BatchHeader,

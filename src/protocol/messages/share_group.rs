@@ -6,6 +6,7 @@ use std::sync::Arc;
 use ketcd_base::types::TopicId;
 
 use super::consumer_group::{ConsumerGroupHeartbeatResponse, DescribedAssignment};
+use super::state_id::StateId;
 use crate::codec::message::{api, message};
 use crate::error::ErrorCode;
 
@@ -122,6 +123,8 @@ message! {
         pub index: i32,
         pub error: ErrorCode,
         pub message: Option<String>,
+        /// A share coordinator's state after the request, if the request has named a state.
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     pub struct DeleteShareGroupOffsets {

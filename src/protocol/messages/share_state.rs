@@ -1,5 +1,8 @@
 //! The five requests of brokers to a share coordinator. Each names a group and has one [`PartitionRequest`]
 //! per partition.
+//!
+//! Between ketcd brokers, the field `state` of a request names the state that the request may change, and the
+//! field `state` of its response names the present state. [`state_id`](super::state_id) explains why.
 
 use std::sync::Arc;
 
@@ -7,6 +10,7 @@ use kafka_protocol::protocol::Request;
 use ketcd_base::types::TopicId;
 
 use super::share_group::PartitionOutcome;
+use super::state_id::StateId;
 use crate::codec::message::{ResponseFields, api, message};
 use crate::error::ErrorCode;
 
@@ -24,6 +28,7 @@ message! {
         pub state_epoch: i32,
         /// With [`NO_START`], `share.auto.offset.reset` applies.
         pub start_offset: i64,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     /// The leader of the partition loads the state, and fences earlier leaders.
@@ -35,6 +40,7 @@ message! {
         pub checked_epoch: i32 [0+, tag 10000] = NOT_CHECKED,
         /// From this offset on, the log does not have the records that were delivered in that epoch.
         pub valid_end: i64 [0+, tag 10001] = i64::MAX,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     pub struct WriteState {
@@ -45,16 +51,19 @@ message! {
         /// The number of finished records from the start offset on.
         pub finished: i32 [1+] = -1,
         pub batches: Vec<StateBatch>,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     pub struct DeleteState {
         pub index: i32,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     pub struct SummarizeState {
         pub index: i32,
         /// Not used.
         pub leader_epoch: i32,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     /// Consecutive records with the same state.
@@ -74,6 +83,7 @@ message! {
         pub state_epoch: i32,
         pub start_offset: i64,
         pub batches: Vec<StateBatch>,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 
     pub struct StateSummary {
@@ -86,6 +96,7 @@ message! {
         pub start_offset: i64 = NO_START,
         /// The number of finished records from the start offset on.
         pub finished: i32 [1+] = -1,
+        pub state: Option<StateId> [0+, tag 10002],
     }
 }
 
@@ -112,6 +123,9 @@ pub trait PartitionRequest: Clone + Send + Sync + 'static {
     fn index(&self) -> i32;
     fn refused(&self, error: ErrorCode) -> Self::Response;
     fn error(response: &Self::Response) -> ErrorCode;
+    /// The state that this request may change. If it is `None`, the request may change any state.
+    fn state(&mut self) -> &mut Option<StateId>;
+    fn state_after(response: &mut Self::Response) -> &mut Option<StateId>;
     fn request(group: Arc<str>, topics: ByTopic<Self>) -> Self::Request;
     fn response(topics: ByTopic<Self::Response>) -> <Self::Request as Request>::Response;
     fn responses(response: <Self::Request as Request>::Response) -> ByTopic<Self::Response>;
@@ -149,6 +163,14 @@ macro_rules! requests {
 
             fn error(response: &$outcome) -> ErrorCode {
                 response.error
+            }
+
+            fn state(&mut self) -> &mut Option<StateId> {
+                &mut self.state
+            }
+
+            fn state_after(response: &mut $outcome) -> &mut Option<StateId> {
+                &mut response.state
             }
 
             fn request(group: Arc<str>, topics: ByTopic<Self>) -> $request {

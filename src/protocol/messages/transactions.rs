@@ -8,6 +8,7 @@ use std::sync::Arc;
 use ketcd_base::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 
 use super::partition_errors::{PartitionError, PartitionErrors};
+use super::state_id::StateId;
 use crate::codec::fields::Kind;
 use crate::codec::message::{Wire, api, message, with_error};
 use crate::codec::reader::{DecodeError, Reader};
@@ -16,6 +17,9 @@ use crate::error::ErrorCode;
 
 /// The value of a field without a producer.
 pub const NO_PRODUCER: Producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };
+
+/// The results of one marker, by topic name.
+pub type MarkerResults = Vec<(Arc<str>, Vec<MarkerResult>)>;
 
 /// Partitions by topic name.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -108,11 +112,30 @@ message! {
         pub coordinator_epoch: i32,
         /// The value 2 means that the marker has a higher producer epoch than the transaction (KIP-890).
         pub transaction_version: i8 [2+],
+        /// The only open transactions that the marker may end. If it is null, the marker ends any. Only ketcd
+        /// has this field.
+        pub may_end: Option<Vec<OpenTransaction>> [1+, tag 10000],
+    }
+
+    /// The transaction of a producer that is open in a partition.
+    pub struct OpenTransaction {
+        pub topic: Arc<str>,
+        pub index: i32,
+        pub id: StateId,
+    }
+
+    /// The result of a marker in one partition.
+    pub struct MarkerResult {
+        pub index: i32,
+        pub error: ErrorCode,
+        /// The open transaction, if the marker was refused because it does not name that transaction. Only
+        /// ketcd has this field.
+        pub open: Option<StateId> [1+, tag 10000],
     }
 
     pub struct WriteTxnMarkersResponse {
         /// The results by producer id.
-        pub markers: Vec<(i64, PartitionErrors)>,
+        pub markers: Vec<(i64, MarkerResults)>,
         /// Brokers are not throttled.
         pub throttle_time_ms: i32 [none],
     }

@@ -210,6 +210,7 @@ impl Client {
                 ErrorCode::None
             }
             Response::Code(code) => *code,
+            Response::OtherTransaction(_) => unreachable!("only a marker gets this answer"),
         };
         if code.is_none() {
             if let Some(Step::Produce { partition, .. }) = self.steps.pop_front() {

@@ -6,6 +6,7 @@ use ketcd_coordinator::group::command::EndTransaction;
 use ketcd_coordinator::transaction::command::WriteMarkers;
 use ketcd_coordinator::transaction::ends_marker;
 use ketcd_protocol::error::ErrorCode;
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
 
 use super::TOPIC;
@@ -49,31 +50,43 @@ impl Senders {
         self.started
     }
 
-    /// The coordinator is replaced. Its tasks go on until it learns that.
-    pub fn replaced(&mut self, ends_at: u64) {
-        for sender in self.all.values_mut() {
-            sender.ends_at.get_or_insert(ends_at);
-        }
+    /// The coordinator is replaced. Its tasks go on until it learns that. Returns these tasks.
+    pub fn replaced(&mut self, ends_at: u64) -> Vec<u64> {
+        let own = self.all.iter_mut().filter(|(_, sender)| sender.ends_at.is_none());
+        let end = |(task, sender): (&u64, &mut Sender)| {
+            sender.ends_at = Some(ends_at);
+            *task
+        };
+        own.map(end).collect()
     }
 }
 
 impl Sender {
-    /// Begins the next round. Returns the marker and where it goes.
-    pub fn next_round(&mut self) -> (EndTransaction, Vec<PartitionId>) {
+    /// Begins the next round. Returns where its markers go.
+    pub fn next_round(&mut self) -> Vec<PartitionId> {
         self.round += 1;
         self.open.clone_from(&self.missing);
-        let marker =
-            EndMarker { commits: self.task.commits, coordinator_epoch: self.task.coordinator_epoch.get() };
-        let end =
-            EndTransaction { producer: self.task.producer, marker, has_new_epoch: self.task.has_new_epoch };
-        (end, self.missing.iter().copied().collect())
+        self.missing.iter().copied().collect()
+    }
+
+    /// The marker that may end the transaction `named`.
+    pub fn marker(&self, named: StateId) -> EndTransaction {
+        let WriteMarkers { producer, commits, coordinator_epoch, has_new_epoch, .. } = self.task;
+        let marker = EndMarker { commits, coordinator_epoch: coordinator_epoch.get() };
+        EndTransaction { producer, marker, has_new_epoch, may_end: (!has_new_epoch).then_some(named) }
+    }
+
+    /// Whether an answer of `place` to this round still counts.
+    pub fn waits_for(&self, round: u64, place: PartitionId) -> bool {
+        round == self.round && self.open.contains(&place)
     }
 
     /// Handles an answer. Returns whether the round is over.
     pub fn answered(&mut self, round: u64, place: PartitionId, code: ErrorCode) -> bool {
-        if round != self.round || !self.open.remove(&place) {
+        if !self.waits_for(round, place) {
             return false;
         }
+        self.open.remove(&place);
         if code.is_none() || ends_marker(code) {
             self.missing.remove(&place);
         }

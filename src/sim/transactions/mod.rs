@@ -14,9 +14,10 @@
 //! - [`client`] is a producer instance, [`checker`] knows what readers may see;
 //! - [`seeds`] runs many seeds and finds seeded bugs, [`scripts`] are scenarios written by hand.
 //!
-//! Two assumptions hold for the older protocol, whose transactions share an epoch. Requests of one connection
-//! arrive in their order. Only the answer to the last attempt counts. Without them Kafka's protocol is not
-//! safe either, which is the reason for KIP-890.
+//! Requests between brokers arrive in any order, also long after their sender has abandoned them. Two
+//! assumptions hold for producers of the older protocol, whose transactions share an epoch. Their requests to
+//! one broker arrive in their order, and only the answer to the last attempt counts. Without them Kafka's
+//! protocol is not safe, which is the reason for KIP-890.
 
 mod checker;
 mod client;

@@ -7,6 +7,7 @@ use ketcd_coordinator::group::command::{EndTransaction, TransactionOffsetCommit}
 use ketcd_coordinator::transaction::command::{AddToTransaction, Command};
 use ketcd_log::VerificationGuard;
 use ketcd_protocol::error::ErrorCode;
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::batch::BatchHeader;
 use support::Random;
 
@@ -51,6 +52,8 @@ pub enum Request {
 pub enum Response {
     /// To InitProducerId and EndTxn.
     Continue(Producer),
+    /// To a marker that does not name this open transaction.
+    OtherTransaction(StateId),
     Code(ErrorCode),
 }
 

@@ -8,12 +8,12 @@ use ketcd_log::testing::standalone::StandaloneLog;
 use ketcd_log::{AppendError, AppendOptions, Origin, VerificationGuard};
 use ketcd_protocol::error::ErrorCode;
 
-use super::network::{Caller, Produce};
+use super::network::{Caller, Produce, Response};
 
 /// What the leader does next for a producer.
 pub enum Next {
     /// Answer at once.
-    Response(Caller, ErrorCode),
+    Response(Caller, Response),
     /// Ask the transaction coordinator.
     Confirm(Produce, VerificationGuard),
 }
@@ -84,7 +84,7 @@ impl Partition {
         let mut next = if code.is_none() {
             self.append(&produce, caller, Some(guard)).into_iter().collect()
         } else {
-            vec![Next::Response(caller, code)]
+            vec![Next::Response(caller, Response::Code(code))]
         };
         next.extend(self.next_in_line(producer));
         next
@@ -118,7 +118,7 @@ impl Partition {
 
     /// Handles a marker.
     pub fn end_transaction(&mut self, end: EndTransaction, caller: Caller) -> Option<Next> {
-        let origin = Origin::Marker { has_new_epoch: end.has_new_epoch };
+        let origin = Origin::Marker { has_new_epoch: end.has_new_epoch, may_end: end.may_end };
         let options = AppendOptions { origin, ..AppendOptions::default() };
         let batch = end.marker.batch(end.producer, 0);
         let appended = self.log.append_marker(&batch, LeaderEpoch(self.epoch), options);
@@ -132,12 +132,15 @@ impl Partition {
                 return None;
             }
             Ok(_) => ErrorCode::None,
+            Err(AppendError::OtherTransaction { open }) => {
+                return Some(Next::Response(caller, Response::OtherTransaction(open)));
+            }
             Err(AppendError::InvalidProducerEpoch { .. }) => ErrorCode::InvalidProducerEpoch,
             Err(AppendError::OutOfOrderSequence { .. }) => ErrorCode::OutOfOrderSequenceNumber,
             Err(AppendError::UnverifiedTransaction) => ErrorCode::CoordinatorNotAvailable,
             Err(_) => ErrorCode::UnknownServerError,
         };
-        Some(Next::Response(caller, code))
+        Some(Next::Response(caller, Response::Code(code)))
     }
 
     /// The replicas have everything that was appended so far. Returns who gets an answer.

@@ -189,6 +189,30 @@ fn markers_are_not_sent_any_more_after_a_success() {
     ends_well(&mut world);
 }
 
+/// Rule T7.
+#[test]
+fn late_marker_of_the_same_coordinator_does_not_end_the_next_transaction() {
+    for (commits, has_new_leaders) in [(true, false), (false, false), (true, true), (false, true)] {
+        let mut world = one_producer(false);
+        world.catches = copies(is_marker);
+        transaction(&mut world, &[0], true, commits);
+        let late = std::mem::take(&mut world.caught);
+        assert_eq!(late.len(), 4, "two requests for the records, and two for the offsets");
+
+        world.catches = holds(is_end);
+        transaction(&mut world, &[0], true, !commits);
+        if has_new_leaders {
+            world.crash(PartitionId::Data(0));
+            world.crash(PartitionId::Groups);
+            passes(&mut world, SECOND);
+        }
+        late.into_iter().for_each(|event| world.at(world.now, event));
+        passes(&mut world, 10);
+        releases(&mut world);
+        ends_well(&mut world);
+    }
+}
+
 /// Scenario N31 (rule T9).
 #[test]
 fn transaction_goes_on_after_a_failover_before_its_first_record() {

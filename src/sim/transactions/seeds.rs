@@ -29,6 +29,7 @@ pub const MUTATIONS: &[(Mutation, u64)] = &[
     (Mutation::T6AnyCoordinator, 123),
     (Mutation::T6OffsetsOfAnyCoordinator, 4_346),
     (Mutation::T7EndsNext, 97),
+    (Mutation::T7AnyState, 74),
     (Mutation::T8NotApplied, 0),
     (Mutation::T9OnlyInMemory, 3),
     (Mutation::T10NotRebuilt, 0),

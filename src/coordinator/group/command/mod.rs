@@ -22,6 +22,7 @@ pub use ketcd_protocol::messages::partition_errors::{PartitionError, PartitionEr
 pub use ketcd_protocol::messages::share_group::{
     DescribedShareGroup, DescribedShareMember, ShareGroupHeartbeat,
 };
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
 pub use visible_topics::VisibleTopics;
 
@@ -76,7 +77,7 @@ pub enum Response {
     CommitInTransaction(TransactionOffsetCommitResult),
     /// NONE, INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction, or
     /// TRANSACTION_COORDINATOR_FENCED.
-    EndTransaction(ErrorCode),
+    EndTransaction(Result<(), MarkerRefusal>),
     FetchOffsets(FetchedGroup),
     DeleteOffsets(OffsetDeleteResponse),
     List(Vec<ListedGroup>),
@@ -173,4 +174,24 @@ pub struct EndTransaction {
     pub marker: EndMarker,
     /// Whether the marker has a higher producer epoch than its transaction (KIP-890).
     pub has_new_epoch: bool,
+    /// The only open transaction that the marker may end. With `None`, it ends any.
+    pub may_end: Option<StateId>,
+}
+
+/// Why a marker was not written.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MarkerRefusal {
+    /// The producer has this open transaction, which the marker does not name.
+    OtherTransaction(StateId),
+    Code(ErrorCode),
+}
+
+impl MarkerRefusal {
+    /// The error code for the sender of the marker.
+    pub const fn code(self) -> ErrorCode {
+        match self {
+            Self::OtherTransaction(_) => ErrorCode::ConcurrentTransactions,
+            Self::Code(code) => code,
+        }
+    }
 }

@@ -97,13 +97,13 @@ async fn end_of_a_transaction_is_answered_when_its_marker_is_committed() {
     in_time(coordinator.ask("g", commit)).await.unwrap();
     assert_eq!(committed(&coordinator, "g").await, -1);
     let marker = EndMarker { commits: true, coordinator_epoch: 1 };
-    let end = EndTransaction { producer, marker, has_new_epoch: false };
+    let end = EndTransaction { producer, marker, has_new_epoch: false, may_end: None };
     assert_eq!(in_time(coordinator.ask_partition(1, end)).await, Err(ErrorCode::NotCoordinator));
     log.hold_commits();
     let mut ended = Box::pin(coordinator.ask_partition(0, end));
     assert!(ended.as_mut().now_or_never().is_none());
     log.commit();
-    assert_eq!(in_time(ended).await, Ok(ErrorCode::None));
+    assert_eq!(in_time(ended).await, Ok(Ok(())));
     assert_eq!(committed(&coordinator, "g").await, 5);
     lead(&coordinator, &log, 2);
     while in_time(coordinator.ask_all(List)).await.is_err() {

@@ -22,8 +22,8 @@ use self::pending::{GroupPartition, Pending};
 pub use self::table::OffsetKey;
 use self::table::Table;
 use super::command::{
-    EndTransaction, FetchedOffset, FetchedOffsets, Name, OffsetCommit, OffsetDelete, OffsetFetch,
-    OffsetFetchTopic, PartitionError, PartitionErrors,
+    EndTransaction, FetchedOffset, FetchedOffsets, MarkerRefusal, Name, OffsetCommit, OffsetDelete,
+    OffsetFetch, OffsetFetchTopic, PartitionError, PartitionErrors,
 };
 use super::context::{Context, TransactionPart};
 use super::records::{OffsetCommitValue, Record};
@@ -136,20 +136,30 @@ impl Offsets {
         self.write_all(context, request, Some(producer), |_, _| ErrorCode::None)
     }
 
-    /// Writes the marker of a transaction, unless it is a repetition. Returns INVALID_PRODUCER_EPOCH if the
-    /// marker does not belong to the open transaction, TRANSACTION_COORDINATOR_FENCED if its coordinator was
-    /// replaced.
-    pub fn end_transaction(&mut self, context: &mut Context<'_>, request: &EndTransaction) -> ErrorCode {
-        let EndTransaction { producer, marker, has_new_epoch } = *request;
-        match self.pending.check_marker(producer, marker, has_new_epoch) {
-            Err(code) => return code,
-            Ok(true) => context.result.transaction = Some(TransactionPart::Marker(producer, marker)),
-            Ok(false) => {}
+    /// Writes the marker of a transaction, unless it is a repetition.
+    ///
+    /// Errors: the marker does not belong to the open transaction, or its coordinator was replaced.
+    pub fn end_transaction(
+        &mut self,
+        context: &mut Context<'_>,
+        request: &EndTransaction,
+    ) -> Result<(), MarkerRefusal> {
+        let EndTransaction { producer, marker, has_new_epoch, may_end } = *request;
+        let is_needed =
+            self.pending.check_marker(producer, marker, has_new_epoch).map_err(MarkerRefusal::Code)?;
+        if let Some(open) = self.pending.open_transaction(producer.id, context.load_id)
+            && !open.admits(may_end)
+        {
+            return Err(MarkerRefusal::OtherTransaction(open));
+        }
+
+        if is_needed {
+            context.result.transaction = Some(TransactionPart::Marker(producer, marker));
         }
         // This applies even if no marker is written: a verification that began earlier is no longer valid.
         let commits = marker.commits && !mutated(Mutation::T8NotApplied);
         self.replay_marker(producer.id, EndMarker { commits, ..marker });
-        ErrorCode::None
+        Ok(())
     }
 
     fn write_all(

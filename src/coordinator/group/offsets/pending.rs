@@ -8,6 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 use ketcd_protocol::error::ErrorCode;
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
 
 use crate::group::command::Name;
@@ -26,6 +27,8 @@ const COORDINATORS: usize = 50_000;
 #[derive(Debug, Default)]
 pub(super) struct Pending {
     open: BTreeMap<ProducerId, Open>,
+    /// The number of transactions that have begun since the shard began to load.
+    begun: i64,
     /// By partition, the oldest first. No list is empty.
     values: BTreeMap<GroupPartition, Vec<(ProducerId, OffsetCommitValue)>>,
     /// Producers whose transaction is being verified, each with the number of its verification. Not in the
@@ -41,6 +44,8 @@ pub(super) struct Pending {
 /// records have replaced all its offsets.
 #[derive(Debug)]
 struct Open {
+    /// [`Pending::begun`] after this transaction began.
+    number: i64,
     epoch: ProducerEpoch,
     keys: BTreeSet<GroupPartition>,
 }
@@ -98,7 +103,10 @@ impl Pending {
     /// Adds an offset to the transaction of `producer`.
     pub(super) fn put(&mut self, producer: Producer, key: GroupPartition, value: OffsetCommitValue) {
         let Producer { id, epoch } = producer;
-        let open = self.open.entry(id).or_insert_with(|| Open { epoch, keys: BTreeSet::new() });
+        let open = self.open.entry(id).or_insert_with(|| {
+            self.begun += 1;
+            Open { number: self.begun, epoch, keys: BTreeSet::new() }
+        });
         open.epoch = epoch;
         open.keys.insert(key.clone());
         let values = self.values.entry(key).or_default();
@@ -144,6 +152,11 @@ impl Pending {
             }
             Some(_) => Ok(true),
         }
+    }
+
+    /// Identifies the open transaction of `producer`, in this load of the shard.
+    pub(super) fn open_transaction(&self, producer: ProducerId, load_id: i64) -> Option<StateId> {
+        Some(StateId { scope: load_id, number: self.open.get(&producer)?.number })
     }
 
     /// Ends the transaction of `producer`. Returns its offsets if they count from now on.

@@ -32,6 +32,7 @@ impl World {
         let mut context = Context {
             now: Now { wall_ms: self.wall_ms, elapsed_ms: 0, uncertainty_ms: 0 },
             epoch: LeaderEpoch(1),
+            load_id: 1,
             batch_bytes_max: usize::MAX,
             settings: &self.settings,
             image: &self.image,

@@ -20,9 +20,9 @@ use super::command::{
     DeleteStartOffsets, DescribeClassic, DescribeConsumer, DescribeShare, DescribedConsumerGroup,
     DescribedGroup, DescribedShareGroup, EndTransaction, FetchedGroup, GroupKind, GroupState, Heartbeat,
     InitializedPartitions, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, List, ListedGroup,
-    Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors, Partitions,
-    Response, ShareGroupHeartbeat, StateChange, SyncGroup, SyncGroupResponse, TransactionOffsetCommit,
-    TransactionOffsetCommitResult,
+    MarkerRefusal, Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors,
+    Partitions, Response, ShareGroupHeartbeat, StateChange, SyncGroup, SyncGroupResponse,
+    TransactionOffsetCommit, TransactionOffsetCommitResult,
 };
 use super::consumer::ConsumerGroup;
 use super::context::{Context, Ticket};
@@ -79,7 +79,7 @@ ask! {
     ConsumerHeartbeat => ConsumerHeartbeat -> ConsumerGroupHeartbeatResponse;
     OffsetCommit => CommitOffsets -> PartitionErrors;
     TransactionOffsetCommit => CommitInTransaction -> TransactionOffsetCommitResult;
-    EndTransaction => EndTransaction -> ErrorCode;
+    EndTransaction => EndTransaction -> Result<(), MarkerRefusal>;
     OffsetFetch => FetchOffsets -> FetchedGroup;
     OffsetDelete => DeleteOffsets -> OffsetDeleteResponse;
     List => List -> Vec<ListedGroup>;

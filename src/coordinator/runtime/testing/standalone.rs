@@ -98,6 +98,7 @@ impl<S: Shard> StandaloneShard<S> {
         let mut context: Context<'_, S> = Context {
             now,
             epoch: LeaderEpoch(1),
+            load_id: 1,
             batch_bytes_max,
             settings,
             image,

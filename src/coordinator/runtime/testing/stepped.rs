@@ -50,7 +50,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         }
         assert_eq!((replayed.unknown, replayed.broken), (0, 0));
         let end = crate::runtime::CoordinatorLog::end_offset(&log);
-        let active = Active::new(shard, 0, end);
+        let active = Active::new(shard, 0, epoch.get().into(), end);
         let replies = Vec::new();
         let written = Vec::new();
         let mut loaded = Self { active, log, epoch, committing: None, replies, tickets: 0, written };
@@ -96,6 +96,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         let mut context: Context<'_, S> = Context {
             now: input.now,
             epoch: self.epoch,
+            load_id: self.active.load_id,
             batch_bytes_max: BATCH_BYTES_MAX,
             settings: input.settings,
             image: input.image,

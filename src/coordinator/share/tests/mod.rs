@@ -1,6 +1,7 @@
 //! Cases of a share partition and its coordinator that the comparison with Apache Kafka does not have
 //! (`tests/system/clients/share.rs`).
 
+mod late_requests;
 mod simulation;
 
 use std::ops::Range;
@@ -122,7 +123,10 @@ impl Store {
     }
 
     fn initialize(&mut self, state_epoch: i32, start_offset: i64) {
-        assert_eq!(self.ask(InitializeState { index: 0, state_epoch, start_offset }).error, ErrorCode::None);
+        assert_eq!(
+            self.ask(InitializeState { index: 0, state_epoch, start_offset, state: None }).error,
+            ErrorCode::None
+        );
     }
 
     fn load(&mut self, leader_epoch: i32) -> Progress {
@@ -131,8 +135,8 @@ impl Store {
 
     /// For a leader whose log has the delivered records below `valid_end`.
     fn load_up_to(&mut self, leader_epoch: i32, valid_end: i64) -> Progress {
-        let checked_epoch = self.ask(SummarizeState { index: 0, leader_epoch: 0 }).leader_epoch;
-        let state = self.ask(ReadState { index: 0, leader_epoch, checked_epoch, valid_end });
+        let checked_epoch = self.ask(SummarizeState::default()).leader_epoch;
+        let state = self.ask(ReadState { index: 0, leader_epoch, checked_epoch, valid_end, state: None });
         assert_eq!(state.error, ErrorCode::None);
         Progress::of(state.start_offset, &state.batches)
     }
@@ -140,15 +144,23 @@ impl Store {
     fn write(&mut self, leader_epoch: i32, progress: &Progress) -> ErrorCode {
         let start_offset = progress.start();
         let batches = progress.batches();
-        self.ask(WriteState { index: 0, state_epoch: 1, leader_epoch, start_offset, finished: -1, batches })
-            .error
+        self.ask(WriteState {
+            index: 0,
+            state_epoch: 1,
+            leader_epoch,
+            start_offset,
+            finished: -1,
+            batches,
+            state: None,
+        })
+        .error
     }
 
     /// Another broker becomes the coordinator.
     fn reload(&mut self) {
         let mut shard = StandaloneShard::<ShareShard>::default();
         shard.replay_batches(&self.log);
-        assert_eq!(*shard, *self.shard);
+        assert_eq!(shard.states, self.shard.states);
         self.shard = shard;
     }
 }
@@ -283,7 +295,7 @@ fn leader_that_has_checked_the_stored_epoch_may_have_a_lower_one_and_others_may_
     store.load(9);
     store.write(9, &Progress::at(50));
     for checked_epoch in [NOT_CHECKED, 8] {
-        let read = ReadState { index: 0, leader_epoch: 4, checked_epoch, valid_end: 0 };
+        let read = ReadState { index: 0, leader_epoch: 4, checked_epoch, valid_end: 0, state: None };
         assert_eq!(store.ask(read).error, ErrorCode::FencedLeaderEpoch);
     }
     assert_eq!(store.load_up_to(4, 20), Progress::at(20));
@@ -311,7 +323,7 @@ fn offsets_at_the_ends_of_their_type_are_refused() {
 fn leader_of_an_earlier_group_of_the_same_name_cannot_write() {
     let mut store = Store::initialized();
     store.load(0);
-    store.ask(DeleteState { index: 0 });
+    store.ask(DeleteState::default());
     store.initialize(1, 0);
     assert_eq!(store.write(0, &Progress::at(9)), ErrorCode::FencedStateEpoch);
 }

@@ -4,6 +4,7 @@ use std::sync::Arc;
 
 use ketcd_base::types::{LeaderEpoch, Producer, ProducerEpoch, ProducerId};
 use ketcd_config::TopicConfig;
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::BatchBuilder;
 use ketcd_protocol::records::marker::EndMarker;
 
@@ -33,7 +34,8 @@ fn produce(
 
 fn end(log: &Arc<Log>, epoch: i16, coordinator_epoch: i32, has_new_epoch: bool) -> Result<(), AppendError> {
     let marker = EndMarker { commits: true, coordinator_epoch }.batch(producer(epoch), NOW);
-    let options = AppendOptions { origin: Origin::Marker { has_new_epoch }, ..AppendOptions::default() };
+    let options =
+        AppendOptions { origin: Origin::Marker { has_new_epoch, may_end: None }, ..AppendOptions::default() };
     log.append(marker, LeaderEpoch(0), options).wait_blocking().map(drop)
 }
 
@@ -97,4 +99,32 @@ fn marker_of_replaced_coordinator_is_refused() {
     let replaced = end(&log, 0, 4, false);
     assert!(matches!(replaced, Err(AppendError::CoordinatorFenced { .. })), "{replaced:?}");
     end(&log, 0, 6, false).unwrap();
+}
+
+/// Rule T7.
+#[test]
+fn marker_without_a_new_epoch_ends_only_the_transaction_that_it_names() {
+    let fixture = Fixture::new();
+    let log = fixture.log(TopicConfig::default());
+    let refusal = |leader_epoch, named| {
+        let marker = EndMarker { commits: true, coordinator_epoch: 0 }.batch(producer(0), NOW);
+        let origin = Origin::Marker { has_new_epoch: false, may_end: Some(named) };
+        let options = AppendOptions { origin, ..AppendOptions::default() };
+        match log.append(marker, LeaderEpoch(leader_epoch), options).wait_blocking() {
+            Err(AppendError::OtherTransaction { open }) => Some(open),
+            appended => appended.map(|_| None).unwrap(),
+        }
+    };
+
+    produce(&log, 0, 0, guard(&log, 0)).unwrap();
+    let first = refusal(0, StateId::default()).unwrap();
+    assert_eq!(refusal(0, first), None);
+    assert_eq!(refusal(0, first), None, "no transaction is open");
+
+    produce(&log, 0, 1, guard(&log, 0)).unwrap();
+    let second = refusal(0, first).unwrap();
+    let at_next_leader = refusal(1, second).unwrap();
+    assert_eq!(guard(&log, 0), None, "the second transaction is still open");
+    assert_eq!(refusal(1, at_next_leader), None);
+    assert!(guard(&log, 0).is_some());
 }

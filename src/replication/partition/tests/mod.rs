@@ -305,8 +305,10 @@ async fn marker_does_not_wait_for_the_next_batch_of_its_producer() {
     let producer = Producer { id: ProducerId(7), epoch: ProducerEpoch(0) };
     let _next = append_without_confirmation(&replica);
     let marker = EndMarker { commits: true, coordinator_epoch: 0 }.batch(producer, NOW);
-    let options =
-        AppendOptions { origin: Origin::Marker { has_new_epoch: false }, ..AppendOptions::default() };
+    let options = AppendOptions {
+        origin: Origin::Marker { has_new_epoch: false, may_end: None },
+        ..AppendOptions::default()
+    };
     replica.partition.append_as_leader(marker, Acks::LEADER, options).await.unwrap();
 }
 

@@ -25,9 +25,7 @@ impl World {
                 self.transactions.crash(more);
                 self.producer_ids.fail_over();
                 self.checker.failed_over();
-                // The old coordinator may go on for a while.
-                let learns_ms = self.random.pick(&[0, 500, 3_000]);
-                self.senders.replaced(self.now + learns_ms);
+                self.replace_senders();
                 self.transactions.epoch
             }
             PartitionId::Groups => {

@@ -2,6 +2,7 @@
 
 mod end;
 mod failover;
+mod markers;
 mod producer_ids;
 mod producers;
 
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ketcd_base::types::{ProducerEpoch, ProducerId};
-use ketcd_coordinator::group::command::{self as groups, TransactionOffsetCommitResult};
+use ketcd_coordinator::group::command::{self as groups, MarkerRefusal, TransactionOffsetCommitResult};
 use ketcd_coordinator::group::shard::GroupShard;
 use ketcd_coordinator::transaction::command::{self as transactions, Command};
 use ketcd_coordinator::transaction::records::Record;
@@ -308,7 +309,7 @@ impl World {
         let epoch = self.partition(index).epoch;
         for next in next {
             match next {
-                Next::Response(caller, code) => self.respond(caller, Response::Code(code)),
+                Next::Response(caller, response) => self.respond(caller, response),
                 Next::Confirm(Produce { add, .. }, guard) => {
                     let producer = add.producer.id;
                     let call = self.call();
@@ -344,12 +345,7 @@ impl World {
                     self.groups.ask(self.now, command, Caller::Offsets { offsets, epoch, client });
                 }
             }
-            Caller::Marker { task, round, place } => {
-                let sender = self.senders.all.get_mut(&task);
-                if sender.is_some_and(|sender| sender.answered(round, place, code)) {
-                    self.round_over(task);
-                }
-            }
+            Caller::Marker { task, round, place } => self.marker_answered(task, round, place, &response),
             Caller::Offsets { .. } | Caller::Simulation => {}
         }
         Ok(())
@@ -417,7 +413,14 @@ impl World {
                 Caller::Offsets { client, .. },
                 groups::Response::CommitInTransaction(TransactionOffsetCommitResult::Done(topics)),
             ) => self.respond(*client, Response::Code(topics[0].1[0].error)),
-            (caller, groups::Response::EndTransaction(code)) => self.respond(caller, Response::Code(code)),
+            (caller, groups::Response::EndTransaction(ended)) => {
+                let response = match ended {
+                    Ok(()) => Response::Code(ErrorCode::None),
+                    Err(MarkerRefusal::Code(code)) => Response::Code(code),
+                    Err(MarkerRefusal::OtherTransaction(open)) => Response::OtherTransaction(open),
+                };
+                self.respond(caller, response);
+            }
             (caller, response) => panic!("{caller:?} got {response:?}"),
         }
     }
@@ -450,42 +453,5 @@ impl World {
             _ => {}
         }
         Ok(())
-    }
-
-    fn round(&mut self, task: u64) {
-        let Some(sender) = self.senders.all.get_mut(&task) else { return };
-        if sender.ends_at.is_some_and(|at| at <= self.now) {
-            self.senders.all.remove(&task);
-            return;
-        }
-        let (end, places) = sender.next_round();
-        let round = sender.round;
-        if places.is_empty() {
-            return self.round_over(task);
-        }
-        let connection = 1_000_000 + u64::try_from(end.marker.coordinator_epoch).unwrap();
-        for place in places {
-            let lane = (!end.has_new_epoch).then_some((connection, place));
-            let caller = Caller::Marker { task, round, place };
-            self.send(lane, &Event::Request { place, request: Request::Marker(end), caller });
-        }
-        self.at(self.now + REQUEST_TIMEOUT_MS, Event::RoundOver { task, round });
-        if self.random.chance(self.fragile) {
-            let ms = self.random.below(8);
-            self.at(self.now + ms, Event::Crash(PartitionId::Transactions));
-        }
-    }
-
-    fn round_over(&mut self, task: u64) {
-        let Some(sender) = self.senders.all.get_mut(&task) else { return };
-        if !sender.missing.is_empty() {
-            let pause = sender.pause();
-            // Answers to this round do not count any more.
-            sender.round += 1;
-            return self.at(self.now + pause, Event::Round { task });
-        }
-        let Some(sender) = self.senders.all.remove(&task) else { return };
-        let epoch = sender.task.coordinator_epoch;
-        self.transactions.tell(self.now, epoch, Command::MarkersWritten(sender.task));
     }
 }

@@ -23,7 +23,7 @@ async fn abort(peer: &mut BrokerConn, topic: &Topic, producer: i64) -> ErrorCode
         commits: false,
         partitions,
         coordinator_epoch: 9,
-        transaction_version: 0,
+        ..TxnMarker::default()
     };
     let response = peer.call_at(&WriteTxnMarkers { markers: vec![marker] }, 1).await.unwrap();
     response.markers[0].1[0].1[0].error

@@ -22,8 +22,10 @@ use crate::broker::registry::body;
 /// Waits until the broker is the share coordinator of all keys.
 pub async fn are_served(peer: &mut BrokerConn) {
     let find = FindCoordinatorRequest::default().with_key_type(2).with_coordinator_keys(vec![text("any")]);
-    let topics =
-        vec![(TopicId::ZERO, (0..30).map(|index| SummarizeState { index, leader_epoch: 0 }).collect())];
+    let topics = vec![(
+        TopicId::ZERO,
+        (0..30).map(|index| SummarizeState { index, ..SummarizeState::default() }).collect(),
+    )];
     let summarize = SummarizeState::request("any".into(), topics);
     eventually("the share coordinator", async || {
         peer.call(&find).await.unwrap();

@@ -9,12 +9,14 @@ mod disks;
 mod etcd_outage;
 mod groups;
 mod kills;
+mod late_markers;
 mod links;
 mod name_servers;
 mod network_partitions;
 mod pauses;
 mod reassignment;
 mod refused_batches;
+mod refused_questions;
 mod rolling_restart;
 mod scale;
 #[cfg(feature = "seeded-bugs")]

@@ -154,6 +154,7 @@ fn group_that_changes_its_kind_leaves_no_deadlines() {
     let mut context = crate::group::context::Context {
         now: Now::default(),
         epoch: LeaderEpoch(1),
+        load_id: 1,
         batch_bytes_max: usize::MAX,
         settings: &GroupConfig::default(),
         image: &ClusterImage::default(),

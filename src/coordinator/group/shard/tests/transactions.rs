@@ -1,11 +1,12 @@
 //! Offsets that are committed in transactions.
 
+use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
 
 use super::world::{World, commit_of, member_commit, producer};
 use super::*;
 use crate::group::command::{
-    CommitPartition, EndTransaction, OffsetCommit, OffsetDelete, TransactionOffsetCommit,
+    CommitPartition, EndTransaction, MarkerRefusal, OffsetCommit, OffsetDelete, TransactionOffsetCommit,
     TransactionOffsetCommitResult,
 };
 use crate::group::tests::errors_of;
@@ -32,7 +33,7 @@ fn needed(world: &mut World, producer: Producer, verification: Option<u64>) -> O
 /// A marker with a higher epoch than its transaction (KIP-890).
 fn marker_with_new_epoch(producer: Producer) -> EndTransaction {
     let marker = EndMarker { commits: true, coordinator_epoch: 1 };
-    EndTransaction { producer, marker, has_new_epoch: true }
+    EndTransaction { producer, marker, has_new_epoch: true, may_end: None }
 }
 
 #[test]
@@ -132,15 +133,15 @@ fn repeated_marker_with_a_new_epoch_does_not_end_the_next_transaction() {
     let mut world = World::default();
     world.commit_in_transaction(producer(7, 3), commit_of("g", 5));
     let marker = marker_with_new_epoch(producer(7, 4));
-    assert_eq!(world.ask(marker), ErrorCode::None);
+    assert_eq!(world.end(marker), ErrorCode::None);
     assert_eq!(world.stable("g"), Ok(5));
     world.commit_in_transaction(producer(7, 4), commit_of("g", 6));
     for _ in 0..2 {
-        assert_eq!(world.ask(marker), ErrorCode::InvalidProducerEpoch);
+        assert_eq!(world.end(marker), ErrorCode::InvalidProducerEpoch);
         assert_eq!(world.stable("g"), UNSTABLE);
         world.reload();
     }
-    assert_eq!(world.ask(marker_with_new_epoch(producer(7, 5))), ErrorCode::None);
+    assert_eq!(world.end(marker_with_new_epoch(producer(7, 5))), ErrorCode::None);
     assert_eq!(world.stable("g"), Ok(6));
 }
 
@@ -164,19 +165,19 @@ fn marker_of_a_replaced_coordinator_does_not_end_the_next_transaction() {
         let seven = producer(7, 0);
         let end = |commits, coordinator_epoch| {
             let marker = EndMarker { commits, coordinator_epoch };
-            EndTransaction { producer: seven, marker, has_new_epoch: false }
+            EndTransaction { producer: seven, marker, has_new_epoch: false, may_end: None }
         };
         if has_offsets {
             world.commit_in_transaction(seven, commit_of("g", 5));
         }
-        assert_eq!(world.ask(end(false, 2)), ErrorCode::None);
+        assert_eq!(world.end(end(false, 2)), ErrorCode::None);
         world.commit_in_transaction(seven, commit_of("g", 6));
         for _ in 0..2 {
-            assert_eq!(world.ask(end(true, 1)), ErrorCode::TransactionCoordinatorFenced);
+            assert_eq!(world.end(end(true, 1)), ErrorCode::TransactionCoordinatorFenced);
             assert_eq!(world.stable("g"), UNSTABLE);
             world.reload();
         }
-        assert_eq!(world.ask(end(false, 3)), ErrorCode::None);
+        assert_eq!(world.end(end(false, 3)), ErrorCode::None);
         assert_eq!(world.stable("g"), Ok(-1));
     }
 }
@@ -332,4 +333,24 @@ fn offset_with_too_much_metadata_is_not_part_of_the_transaction() {
     commit.topics[0].partitions[0].metadata = Some("x".repeat(4097).into());
     assert_eq!(world.commit_in_transaction(producer(7, 0), commit), ErrorCode::OffsetMetadataTooLarge);
     assert!(world.log.is_empty() && world.listed().is_empty());
+}
+
+/// Rule T7.
+#[test]
+fn marker_without_a_new_epoch_ends_only_the_transaction_that_it_names() {
+    let mut world = World::default();
+    let seven = producer(7, 0);
+    let marker = EndMarker { commits: true, coordinator_epoch: 1 };
+    let end = |named| EndTransaction { producer: seven, marker, has_new_epoch: false, may_end: Some(named) };
+
+    world.commit_in_transaction(seven, commit_of("g", 5));
+    let Err(MarkerRefusal::OtherTransaction(first)) = world.ask(end(StateId::default())) else { panic!() };
+    assert_eq!(world.stable("g"), UNSTABLE);
+    assert_eq!(world.ask(end(first)), Ok(()));
+
+    world.commit_in_transaction(seven, commit_of("g", 6));
+    for late in [StateId::default(), first] {
+        assert_eq!(world.end(end(late)), ErrorCode::ConcurrentTransactions);
+    }
+    assert_eq!((world.committed("g"), world.stable("g")), (5, UNSTABLE));
 }

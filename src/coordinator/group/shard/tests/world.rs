@@ -256,7 +256,11 @@ impl World {
     /// Ends a transaction whose marker has the same epoch.
     pub(super) fn end_transaction(&mut self, producer: Producer, commits: bool) -> ErrorCode {
         let marker = EndMarker { commits, coordinator_epoch: 1 };
-        self.ask(EndTransaction { producer, marker, has_new_epoch: false })
+        self.end(EndTransaction { producer, marker, has_new_epoch: false, may_end: None })
+    }
+
+    pub(super) fn end(&mut self, end: EndTransaction) -> ErrorCode {
+        self.ask(end).map_or_else(|refusal| refusal.code(), |()| ErrorCode::None)
     }
 
     /// The offset of partition 0 for a consumer that reads transactions.
