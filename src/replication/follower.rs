@@ -22,6 +22,8 @@
 //!    and the follower truncates to that offset.
 //! 4. The fetch from offset 10 with epoch 1 agrees with the leader's log, and gets records.
 
+use std::ops::Range;
+
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{LeaderEpoch, Offset};
 use ketcd_log::Diverged;
@@ -161,6 +163,13 @@ pub enum OutOfRange {
 /// retention has emptied is not affected, because it keeps the epoch of its last record.
 pub fn begins_too_late(from: FetchPosition, leader_start: Offset) -> bool {
     from.last_fetched_epoch.is_none() && from.offset > leader_start
+}
+
+/// Returns whether a follower's log, which has the offsets `log`, has records and ends exactly where the
+/// leader's log starts. The two logs then have no offset in common, so their epochs cannot show a divergence.
+/// Such a follower begins again before it joins the ISR (rule F8).
+pub fn ends_at_leader_start(log: Range<Offset>, leader_start: Offset) -> bool {
+    !log.is_empty() && log.end == leader_start
 }
 
 /// Decides what a follower does after `OFFSET_OUT_OF_RANGE`, given the start and the end of the leader's log

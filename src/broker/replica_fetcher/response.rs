@@ -97,7 +97,7 @@ pub fn apply(
     let Some(log_start) = Offset::new(response.log_start_offset) else {
         return failed(FetchFailure::InvalidResponse("a negative offset"));
     };
-    if !follower_state.in_sync && has_unchecked_end(partition, log_start) {
+    if has_unchecked_end(partition, follower_state, log_start) {
         return restart(partition, follower_state.epoch, log_start);
     }
 
@@ -140,13 +140,23 @@ pub fn apply(
     })
 }
 
-/// Whether a log ends where its leader's begins, and must not simply continue there. After a missed election
-/// it may have diverged, and the leader lacks the epochs that would show that. A tiered leader may also lack
-/// the marker of a transaction (rule R6), which would then stay open.
-fn has_unchecked_end(partition: &Partition, leader_start: Offset) -> bool {
+/// Whether a log ends where its leader's begins, and must begin again instead of continuing there (rule F8).
+/// The leader has no epochs before its start, so nothing shows whether the logs have diverged. If they have,
+/// this log may lack the marker of a transaction, which would then stay open forever.
+fn has_unchecked_end(partition: &Partition, follower_state: FollowerState, leader_start: Offset) -> bool {
     let log = partition.log();
-    let is_undecided = log.last_stable_offset() < leader_start && partition.tier().is_some();
-    log.log_end_offset() == leader_start && (is_undecided || partition.missed_election().is_some())
+    if log.log_end_offset() != leader_start {
+        return false;
+    }
+
+    if follower_state.in_sync {
+        // The image may not show yet that this replica has left the ISR. Its committed records are the
+        // leader's in any case, and so are the records that this leader has sent or compared.
+        partition.has_missed(follower_state.epoch) && log.high_watermark() < leader_start
+    } else {
+        follower::ends_at_leader_start(log.log_start_offset()..leader_start, leader_start)
+            || log.last_stable_offset() < leader_start
+    }
 }
 
 /// Whether `records`, which follow `end`, skip offsets at or above the high watermark. Only compaction

@@ -2,6 +2,7 @@
 
 mod leader;
 mod replica;
+mod trimmed;
 
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
