@@ -50,7 +50,8 @@ pub fn displaced(
             earlier.or_else(|| is_unasked(from).then_some(from)).filter(|replaces| *replaces != id);
         substitutes.extend(replaces.map(|replaces| Substitute { id, replaces }));
     }
-    let replicas: BTreeSet<_> = original.iter().chain(target).copied().collect();
+    // A replica that an earlier move has added may stay until this move is complete.
+    let replicas: BTreeSet<_> = before.replicas.iter().chain(target).copied().collect();
     (!substitutes.is_empty())
         .then(|| Box::new(OriginalAssignment { substitutes, replicas: Vec::from_iter(replicas) }))
 }
@@ -103,6 +104,14 @@ mod tests {
             PartitionImage { replicas: ids(&[1, 5, 2]), adding: ids(&[5]), removing: ids(&[2]), ..back };
         let cancelled = PartitionImage { displaced: displaced(&moving, None, |_| true), ..on(&[1, 2]) };
         assert_eq!(pairs(&cancelled), [(2, 5)]);
+    }
+
+    #[test]
+    fn substitute_is_remembered_while_a_redirected_move_keeps_an_added_replica() {
+        let before = PartitionImage { adding: ids(&[4]), removing: ids(&[4]), ..on(&[1, 5, 4]) };
+        let displaced = displaced(&before, Some(&ids(&[1, 2])), |_| true);
+        let moving = PartitionImage { displaced, ..on(&[1, 2, 5, 4]) };
+        assert_eq!(moving.substitutes(&ids(&[1, 2])).count(), 1);
     }
 
     #[test]

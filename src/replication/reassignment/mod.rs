@@ -21,7 +21,9 @@
 //! 3. The controller calls [`complete`]. A single change sets the replicas to `[2, 3, 4]`, removes broker 1
 //!    from the ISR, and makes broker 2 the leader in epoch 8.
 //!
-//! Before step 3, [`cancel`] would remove broker 4 and keep broker 1 instead.
+//! Before step 2, [`cancel`] would remove broker 4 at once, and keep broker 1. After step 2, broker 4 may
+//! have the only readable copy of some records. So it is *withdrawn* instead: it is marked as being removed,
+//! while it stays marked as being added. The controller then removes it as in a reassignment to fewer copies.
 
 mod log_check;
 #[cfg(test)]
@@ -78,10 +80,21 @@ pub fn in_progress(state: &PartitionImage) -> bool {
     !state.adding.is_empty() || !state.removing.is_empty()
 }
 
+/// Returns the replicas that the partition had before its running reassignment.
+fn original_replicas(state: &PartitionImage) -> Vec<BrokerId> {
+    state.replicas.iter().copied().filter(|id| !state.adding.contains(id)).collect()
+}
+
+/// Returns the replicas that a running reassignment adds and will keep, that is, without those that were
+/// withdrawn.
+pub fn arriving(state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
+    state.adding.iter().copied().filter(|id| !state.removing.contains(id))
+}
+
 /// Whether the completion of a reassignment leaves fewer copies of the records, and whether that was checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Copies {
-    /// At least as many in-sync replicas remain as the partition had before replicas were added.
+    /// At least as many replicas arrive as leave.
     AsMany,
     /// Fewer copies remain, and no remaining replica has passed a [`LogCheck`].
     FewerUnchecked,
@@ -167,6 +180,36 @@ impl<'i> Draft<'i> {
         Ok(())
     }
 
+    /// Returns the replicas that the running reassignment has added, and that may have all committed records.
+    fn added_copies(&self) -> Vec<BrokerId> {
+        let members = self.state.isr.iter().chain(&self.state.elr);
+        let copies = members.filter(|entry| self.at.image.replica_data(**entry) != ReplicaData::MaybeLost);
+        copies.map(|entry| entry.id).filter(|id| self.state.adding.contains(id)).collect()
+    }
+
+    /// Makes `target` the goal of the partition, in place of the goal of a running reassignment. Of the added
+    /// replicas that are not in `target`, those in `copies` are withdrawn, and the others are removed.
+    fn aim_at(&mut self, target: &[BrokerId], copies: &[BrokerId]) -> Result<(), ReassignmentError> {
+        let origin = original_replicas(&self.state);
+        let unwanted = self.state.adding.iter().copied().filter(|id| !target.contains(id));
+        let (withdrawn, incomplete): (BTreeSet<_>, BTreeSet<_>) =
+            unwanted.partition(|id| copies.contains(id));
+        self.remove(&incomplete)?;
+
+        let replicas = self.state.replicas.as_slice();
+        if let Some(leader) = self.state.leader.filter(|leader| replicas == [leader.id] && target != replicas)
+        {
+            self.register_single_replica(leader);
+        }
+        self.state.displaced = None;
+        self.state.adding =
+            target.iter().filter(|id| !origin.contains(id)).chain(&withdrawn).copied().collect();
+        self.state.removing =
+            origin.iter().filter(|id| !target.contains(id)).chain(&withdrawn).copied().collect();
+        self.state.replicas = target.iter().chain(&self.state.removing).copied().collect();
+        Ok(())
+    }
+
     /// Completes the reassignment if the new replicas, and enough of the remaining replicas, are in sync.
     fn complete(&mut self, copies: Copies) -> Result<(), ReassignmentError> {
         let in_sync = |id: &BrokerId| {
@@ -175,7 +218,7 @@ impl<'i> Draft<'i> {
         };
         let needs_all = copies != Copies::AsMany && !mutated(Mutation::U4KeepsOutOfSync);
         let is_needed = |id: &&BrokerId| {
-            self.state.adding.contains(id) || (needs_all && !self.state.removing.contains(id))
+            (needs_all || self.state.adding.contains(id)) && !self.state.removing.contains(id)
         };
         let needed = self.state.replicas.iter().filter(is_needed);
         let missing: Vec<i32> = needed.filter(|id| !in_sync(id)).map(|id| id.get()).collect();
@@ -224,30 +267,23 @@ impl<'i> Draft<'i> {
 /// check its log.
 ///
 /// A reassignment that is already in progress is redirected: the replicas that it added and that are not in
-/// `target` are removed first. Returns `Ok(None)` if the partition already has this assignment.
+/// `target` are withdrawn if they have a copy of the records, and otherwise removed. Returns `Ok(None)` if
+/// the partition already has this assignment.
 pub fn begin(
     at: PartitionRef<'_>,
     target: &[BrokerId],
     min_insync_replicas: usize,
 ) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
-    draft.state.displaced = None;
-    let added = std::mem::take(&mut draft.state.adding);
-    let origin: Vec<BrokerId> =
-        draft.state.replicas.iter().copied().filter(|id| !added.contains(id)).collect();
-    draft.remove(&added.into_iter().filter(|id| !target.contains(id)).collect())?;
-    let replicas = draft.state.replicas.as_slice();
-    if let Some(leader) = draft.state.leader.filter(|leader| replicas == [leader.id] && target != replicas) {
-        draft.register_single_replica(leader);
-    }
-    draft.state.adding = target.iter().copied().filter(|id| !origin.contains(id)).collect();
-    draft.state.removing = origin.into_iter().filter(|id| !target.contains(id)).collect();
-    draft.state.replicas = target.iter().chain(&draft.state.removing).copied().collect();
+    let added_copies = draft.added_copies();
+    draft.aim_at(target, &added_copies)?;
 
-    let is_removed_copy = |entry: &&ReplicaEntry| {
-        draft.state.removing.contains(&entry.id) && at.image.replica_data(**entry) != ReplicaData::MaybeLost
+    let is_in_sync = |id: &BrokerId| {
+        let mut entries = draft.state.isr.iter().filter(|entry| entry.id == *id);
+        entries.any(|entry| at.image.replica_data(*entry) != ReplicaData::MaybeLost)
     };
-    let leaves_fewer = draft.state.isr.iter().filter(is_removed_copy).count() > draft.state.adding.len();
+    let removed_copies = draft.state.removing.iter().filter(|id| is_in_sync(id) || added_copies.contains(id));
+    let leaves_fewer = removed_copies.count() > arriving(&draft.state).count();
     // An error only means that the reassignment cannot complete yet. The controller completes it later.
     draft.complete(if leaves_fewer { Copies::FewerUnchecked } else { Copies::AsMany }).ok();
 
@@ -255,8 +291,8 @@ pub fn begin(
     Ok(draft.into_change(None, format!("reassignment to {target:?} requested")))
 }
 
-/// Cancels a reassignment. The replicas that it added are removed, and the replicas that it was going to
-/// remove stay.
+/// Cancels a reassignment. The replicas that it was going to remove stay. The replicas that it added are
+/// withdrawn if they have a copy of the records, and otherwise removed. A repetition changes nothing.
 ///
 /// Fails if no reassignment is in progress, if too few of the old replicas are in sync (rule U4), or if no
 /// old replica can take over from an added leader.
@@ -265,13 +301,16 @@ pub fn cancel(
     min_insync_replicas: usize,
 ) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
-    if !in_progress(&draft.state) {
+    let state = draft.before;
+    if !in_progress(state) {
         return Err(ReassignmentError::NotInProgress);
     }
-    let added: BTreeSet<BrokerId> = std::mem::take(&mut draft.state.adding).into_iter().collect();
-    draft.state.removing.clear();
-    draft.state.displaced = None;
-    draft.remove(&added)?;
+    // This draft only shows whether the old replicas could go on alone.
+    Draft::new(at, min_insync_replicas)?.remove(&state.adding.iter().copied().collect())?;
+
+    // A replica that was withdrawn earlier keeps its copy also while its broker restarts.
+    let copies = [draft.added_copies().as_slice(), state.removing.as_slice()].concat();
+    draft.aim_at(&original_replicas(state), &copies)?;
     Ok(draft.into_change(None, "reassignment cancelled".to_owned()))
 }
 
@@ -288,7 +327,7 @@ pub fn complete(
     // Unlike `begin`, this also counts the leaving replicas that are out of sync. Otherwise a good copy would
     // be removed without a check while its broker restarts.
     let copies =
-        if state.removing.len() > state.adding.len() { Copies::FewerUnchecked } else { Copies::AsMany };
+        if state.removing.len() > arriving(state).count() { Copies::FewerUnchecked } else { Copies::AsMany };
     complete_with(at, min_insync_replicas, sender, copies)
 }
 

@@ -213,13 +213,59 @@ fn reassignment_that_adds_and_removes_no_in_sync_copy_completes_at_once() {
 #[test]
 fn cancelled_reassignment_restores_old_replicas() {
     let start = image(partition(&[1, 2, 3], &[1, 2, 3]), &[1, 2, 3, 4]);
-    let grown = joined(&begun(&start, &[4, 1, 2], 2), 4);
+    let grown = begun(&start, &[4, 1, 2], 2);
     let back = written(&grown, &cancel(grown.at(topic_id(), 0), 2).unwrap().unwrap());
     let back = state(&back);
     assert_eq!((&back.replicas, &back.isr), (&ids(&[1, 2, 3]), &entries(&[1, 2, 3])));
     assert!(!in_progress(back));
     assert_eq!((back.leader, back.leader_epoch), (Some(entry(1)), LeaderEpoch(5)), "rule E1: 4 was removed");
     assert_eq!(cancel(start.at(topic_id(), 0), 2), Err(ReassignmentError::NotInProgress));
+}
+
+fn cancelled(image: &ClusterImage, min: usize) -> ClusterImage {
+    written(image, &cancel(image.at(topic_id(), 0), min).unwrap().unwrap())
+}
+
+/// Returns a move from broker 1 to the brokers 2 and 3, in which only broker 2 has caught up.
+fn half_moved() -> ClusterImage {
+    joined(&begun(&image(partition(&[1], &[1]), &[1, 2, 3, 4]), &[2, 3], 1), 2)
+}
+
+#[test]
+fn added_copy_is_removed_only_after_a_check_of_a_remaining_log() {
+    let moving = half_moved();
+    for (waiting, target) in [
+        (cancelled(&moving, 1), 1),
+        (begun(&moving, &[1], 1), 1),
+        (joined(&begun(&moving, &[3], 1), 3), 3),
+        (joined(&begun(&cancelled(&moving, 1), &[4], 1), 4), 4),
+    ] {
+        let at = waiting.at(topic_id(), 0);
+        assert!(state(&waiting).isr.contains(&entry(2)));
+        assert_eq!(complete(at, 1, CONTROLS), Err(ReassignmentError::NotChecked));
+
+        let done = passed_check(&waiting).complete(at, 1, CONTROLS).unwrap().value.value;
+        assert!(done.replicas == ids(&[target]) && !in_progress(&done), "{done:?}");
+    }
+}
+
+#[test]
+fn repeated_cancellation_neither_keeps_nor_drops_the_added_copy() {
+    let waiting = cancelled(&half_moved(), 1);
+    assert_eq!(state(&waiting).replicas, ids(&[1, 2]));
+    assert_eq!(cancel(waiting.at(topic_id(), 0), 1), Ok(None));
+
+    let restarting = image(PartitionImage { isr: entries(&[1]), ..state(&waiting).clone() }, &[1]);
+    let at = restarting.at(topic_id(), 0);
+    assert_eq!(cancel(at, 1), Ok(None));
+    assert_eq!(complete(at, 1, CONTROLS), Err(ReassignmentError::NotChecked));
+    assert!(passed_check(&restarting).complete(at, 1, CONTROLS).is_some());
+}
+
+#[test]
+fn withdrawn_replica_can_become_the_target_again() {
+    let done = begun(&cancelled(&half_moved(), 1), &[1, 2], 1);
+    assert!(state(&done).replicas == ids(&[1, 2]) && !in_progress(state(&done)));
 }
 
 #[test]
@@ -231,7 +277,7 @@ fn replica_is_removed_only_if_enough_in_sync_replicas_remain() {
     let start = image(moving.clone(), &[1, 4]);
     let refused = ReassignmentError::TooFewInSync { stay: 1, required: 2 };
     assert_eq!(cancel(start.at(topic_id(), 0), 2), Err(refused.clone()));
-    assert_eq!(begin(start.at(topic_id(), 0), &ids(&[1, 2, 3]), 2), Err(refused.clone()));
+    assert_eq!(state(&begun(&start, &[1, 2, 3], 2)).isr, entries(&[1, 4]));
     assert!(cancel(start.at(topic_id(), 0), 1).is_ok());
     // A completion that would leave too few in-sync replicas is refused too.
     let mut moving = partition(&[4, 2, 1], &[1, 4]);
@@ -267,16 +313,18 @@ fn cancel_that_removes_no_copy_needs_no_in_sync_replicas() {
 }
 
 #[test]
-fn redirected_reassignment_removes_added_replicas_outside_of_new_target() {
+fn redirected_reassignment_removes_incomplete_replicas_outside_of_new_target() {
     let start = image(partition(&[1, 2], &[1, 2]), &[1, 2, 3, 4, 5]);
-    let first = joined(&begun(&start, &[3, 4], 1), 3);
-    let second = begun(&first, &[4, 5], 1);
+    let second = begun(&begun(&start, &[3, 4], 1), &[4, 5], 1);
     let moving = state(&second);
     assert_eq!(moving.replicas, ids(&[4, 5, 1, 2]));
     assert_eq!((&moving.adding, &moving.removing), (&ids(&[4, 5]), &ids(&[1, 2])));
     assert_eq!((&moving.isr, moving.leader_epoch), (&entries(&[1, 2]), LeaderEpoch(5)), "3 left: rule E1");
-    let back = written(&second, &cancel(second.at(topic_id(), 0), 1).unwrap().unwrap());
-    assert_eq!(state(&back).replicas, ids(&[1, 2]), "also a redirected move can be cancelled");
+    assert_eq!(
+        state(&cancelled(&second, 1)).replicas,
+        ids(&[1, 2]),
+        "also a redirected move can be cancelled"
+    );
 }
 
 #[test]

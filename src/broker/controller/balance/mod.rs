@@ -369,7 +369,7 @@ async fn clear_removed(cx: &BrokerContext, image: &ClusterImage) {
 fn under_way(image: &ClusterImage) -> usize {
     let goes_on = |state: &PartitionImage| {
         election::leader_now(image, state).is_some()
-            && state.adding.iter().all(|id| takes_records(image, *id))
+            && reassignment::arriving(state).all(|id| takes_records(image, id))
             && !waits_for_others(state)
     };
     image.partitions().filter(|(_, _, state)| reassignment::in_progress(state) && goes_on(state)).count()
@@ -384,7 +384,7 @@ fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
 fn waits_for_others(state: &PartitionImage) -> bool {
     let is_in_sync = |id: &BrokerId| state.isr.iter().any(|entry| entry.id == *id);
     reassignment::in_progress(state)
-        && state.adding.iter().all(is_in_sync)
+        && reassignment::arriving(state).all(|id| is_in_sync(&id))
         && !target_replicas(state).iter().all(is_in_sync)
 }
 
@@ -409,7 +409,7 @@ fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Rea
                 !image.brokers.contains_key(id) || (!takes_records(image, *id) && has_other_target())
             };
             let is_given_up = |id: &BrokerId| leaves(*id) && !kept_logs::shows_all_logs(image, *id);
-            state.adding.iter().any(|id| is_given_up(id) || (is_left && is_offline(id)))
+            reassignment::arriving(state).any(|id| is_given_up(&id) || (is_left && is_offline(&id)))
         })
         .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
         .collect()

@@ -205,3 +205,19 @@ fn long_outlook_lists_as_many_moves_as_fit_in_a_string() {
     let length = serde_json::to_string(&summary).unwrap().len();
     assert!((20_000..32_767).contains(&length), "{length}");
 }
+
+#[test]
+fn cancelled_move_that_waits_for_a_gone_broker_is_planned_again_and_not_cancelled_again() {
+    let mut image = image(&[1, 5], &[3, 4], &[3, 4], &[]);
+    let leader = ReplicaEntry { id: BrokerId(1), epoch: BrokerEpoch(1) };
+    let state = PartitionImage {
+        adding: ids(&[4]),
+        removing: ids(&[4]),
+        replicas: ids(&[1, 3, 4]),
+        ..PartitionImage::assigned(vec![leader])
+    };
+    put(&mut image, state);
+
+    assert_eq!(unreachable_additions(&image), []);
+    assert!(!placed(&image)[0].is_moving);
+}

@@ -97,6 +97,7 @@ pub async fn run(args: ReassignArgs) -> Outcome {
         let moving = running(&mut cluster, Some(topic)).await?;
         let targets = moving.iter().map(|one| (one.partition, None)).collect();
         alter(&mut cluster, topic, targets, "cancelled").await?;
+        explain_kept_replicas(&mut cluster, topic).await;
         let partitions = count(moving.len(), "partition");
         return args
             .common
@@ -178,6 +179,17 @@ fn explain_fewer_replicas(moves: &[Move]) {
             "note: replicas are removed only after a remaining one has read its whole log. If ketcd cluster \
              health then reports damaged records, repeat this command with -r, which keeps the healthy \
              replicas."
+        );
+    }
+}
+
+/// Says what a cancelled move waits for, if it is still listed. The note is left out if the list cannot be
+/// read, because the moves are cancelled all the same.
+async fn explain_kept_replicas(cluster: &mut Cluster, topic: &str) {
+    if running(cluster, Some(topic)).await.is_ok_and(|moving| !moving.is_empty()) {
+        message!(
+            "note: new replicas that have caught up are removed only after the old ones are in sync, and one \
+             of those has read its whole log. To wait for that: ketcd topic reassign {topic} --wait"
         );
     }
 }

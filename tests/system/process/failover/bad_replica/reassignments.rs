@@ -90,6 +90,21 @@ async fn second_reassignment_to_fewer_replicas_checks_the_log_again() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn old_replica_repairs_unknown_damage_before_a_cancelled_move_removes_the_new_one() {
+    for command in ["topic reassign t --cancel", "topic reassign t 0=1"] {
+        let Some(mut brokers) = Brokers::filled(&[1], &[]).await else { return };
+        assert!(brokers.stop(3).success());
+        brokers.until_command("topic reassign t 0=2,3", 0, "").await;
+        brokers.until("t", "broker 2 has caught up", |view| view.partitions[&0].isr.contains(&2)).await;
+        brokers.flip_record(1, 5);
+
+        brokers.until_command(command, 0, "").await;
+        brokers.until_replicas_are(&[1]).await;
+        brokers.until_consumed(&Vec::from_iter(0..RECORDS)).await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn damage_that_all_replicas_share_does_not_block_fewer_replicas() {
     let Some(mut brokers) = Brokers::filled(&[1, 2, 3], &[]).await else { return };
     brokers.damage_unnoticed(&[1, 2, 3]).await;
