@@ -61,8 +61,8 @@ pub struct CleaningPlan {
     /// A tombstone has been expired for `max.compaction.lag.ms`, so the log is cleaned even without a dirty
     /// part. The key of a tombstone may itself be the data that must be erased.
     pub has_overdue_tombstones: bool,
-    /// Records have exceeded `max.compaction.lag.ms`, but cannot be cleaned before a transaction ends or the
-    /// high watermark moves.
+    /// The dirty part would be due for cleaning, but must wait until a transaction ends or the high watermark
+    /// moves.
     pub is_blocked: bool,
     /// The active segment should be rolled now, so that its records can be cleaned.
     pub rolls: bool,
@@ -91,7 +91,7 @@ impl LogInfo {
         let first_dirty = self.first_dirty();
         let may_roll = config.max_compaction_lag_ms < Millis::MAX || self.has_large_active_segment();
         self.next_horizon < Millis::MAX
-            || self.active_base.min(self.stable_end) > first_dirty
+            || self.active_base > first_dirty
             || (self.log_end > first_dirty && may_roll)
     }
 
@@ -107,7 +107,20 @@ impl CleaningPlan {
     /// Plans the cleaning of a log with these `segments`, of which the last is active (Kafka's
     /// `cleanableOffsets`, `maxCompactionDelay` and `LogToClean`).
     pub fn of(info: &LogInfo, segments: &[SegmentInfo], config: &TopicConfig, now: Millis) -> Self {
-        let LogInfo { stable_end, is_disk_full, .. } = *info;
+        let plan = Self::up_to(info.stable_end, info, segments, config, now);
+        let unhindered = Self::up_to(info.log_end, info, segments, config, now);
+        Self { is_blocked: unhindered.is_dirty_enough(config) && !plan.is_dirty_enough(config), ..plan }
+    }
+
+    /// Plans a cleaning that leaves the records from `stable_end` on as they are.
+    fn up_to(
+        stable_end: i64,
+        info: &LogInfo,
+        segments: &[SegmentInfo],
+        config: &TopicConfig,
+        now: Millis,
+    ) -> Self {
+        let is_disk_full = info.is_disk_full;
         let first_dirty = info.first_dirty();
         let active_base = segments.last().map_or(0, |active| active.base_offset);
         let sealed = segments.split_last().map_or(&[][..], |(_, sealed)| sealed);
@@ -160,7 +173,7 @@ impl CleaningPlan {
             ignores_ratio: is_overdue || is_disk_full,
             is_disk_full,
             has_overdue_tombstones,
-            is_blocked: has_overdue_records && cleanable.is_empty() && stable_end < active_base,
+            is_blocked: false,
             rolls: is_active_overdue || info.has_large_active_segment(),
             is_urgent: is_overdue || is_active_overdue || info.is_replayed,
             holds_until,
@@ -176,8 +189,11 @@ impl CleaningPlan {
 
     /// Whether the sealed segments should be cleaned now.
     pub fn should_clean(&self, config: &TopicConfig) -> bool {
-        let is_dirty_enough = self.ignores_ratio || self.ratio() > config.min_cleanable_dirty_ratio;
-        self.has_overdue_tombstones || (self.cleanable_bytes > 0 && is_dirty_enough)
+        self.has_overdue_tombstones || self.is_dirty_enough(config)
+    }
+
+    fn is_dirty_enough(&self, config: &TopicConfig) -> bool {
+        self.cleanable_bytes > 0 && (self.ignores_ratio || self.ratio() > config.min_cleanable_dirty_ratio)
     }
 }
 
@@ -232,6 +248,16 @@ mod tests {
         let none = plan(5, None, &config());
         assert_eq!((none.first_uncleanable, none.cleanable_bytes), (0, 0));
         assert!(!none.should_clean(&config()));
+    }
+
+    #[test]
+    fn log_is_blocked_if_only_its_undecided_records_keep_it_from_being_due() {
+        let is_blocked = |stable_end, checkpoint| plan(stable_end, checkpoint, &config()).is_blocked;
+        assert!(is_blocked(0, None) && is_blocked(10, Some(10)));
+        assert!(is_blocked(25, Some(10)), "too little lies before the transaction");
+        assert!(!is_blocked(25, None), "the part before the transaction is due");
+        assert!(!is_blocked(30, Some(30)), "it would not be due without the transaction either");
+        assert!(!is_blocked(42, None));
     }
 
     #[test]

@@ -20,7 +20,7 @@ use tokio::sync::oneshot::error::TryRecvError;
 use super::Stopped;
 use super::choose::CleaningPlan;
 use super::obstacles::Obstacles;
-use super::planner::Planner;
+use super::planner::{Planner, is_replayed};
 use super::run::{self, Cleaned};
 use super::schedule::{DueLog, Outcome, Schedule};
 use crate::background::io_threads::Work;
@@ -36,6 +36,10 @@ const COMMIT_POLLS_MAX: usize = 100;
 /// later than these limits.
 const TOLERATED_DELAY_MIN: Duration = Duration::from_secs(10);
 const TOLERATED_DELAY_MAX: Duration = Duration::from_secs(3600);
+/// A log that a coordinator replays counts as delayed when it has been blocked for this long. Producers add
+/// their consumer offsets just before they commit, so such a transaction is stuck, and each failover of the
+/// coordinator takes longer meanwhile.
+const TOLERATED_BLOCK_OF_REPLAYED: Duration = Duration::from_secs(10);
 
 /// A log with which the cleaner has fallen behind.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -170,7 +174,9 @@ impl Control {
         delayed.retain(|one| {
             let Some(log) = self.log(&one.partition) else { return false };
             let lag = duration_of(log.config_ref().max_compaction_lag_ms);
+            let blocked_for = self.schedule.lock().blocked_for(&one.partition);
             one.delay > lag.clamp(TOLERATED_DELAY_MIN, TOLERATED_DELAY_MAX)
+                || (blocked_for > TOLERATED_BLOCK_OF_REPLAYED && is_replayed(&log))
         });
         delayed.sort_by_key(|one| std::cmp::Reverse(one.delay));
         delayed
@@ -296,7 +302,8 @@ impl Control {
         );
         let cleaned = run::clean(&log, &plan, job.turn, self)?;
         if cleaned.end_offset >= plan.first_uncleanable {
-            job.outcome = Outcome::CaughtUp;
+            // A blocked log is cleaned only for its expired tombstones, and its dirty part still waits.
+            job.outcome = if plan.is_blocked { Outcome::Unfinished } else { Outcome::CaughtUp };
         } else if job.turn == Turn::Whole {
             job.outcome = Outcome::TooManyKeys;
         }
@@ -355,7 +362,8 @@ fn due_log(log: &Log, plan: &CleaningPlan) -> Option<DueLog> {
     (has_work || plan.is_blocked).then(|| DueLog {
         partition: log.partition().clone(),
         is_urgent: plan.is_urgent,
-        is_blocked: !has_work,
+        has_work,
+        is_blocked: plan.is_blocked,
         size_bytes: log.size_bytes(),
         dirty_ratio: plan.ratio(),
     })

@@ -134,7 +134,8 @@ pub fn has_outgrown_replay(log: &Log) -> bool {
         && log.active_bytes().is_some_and(|bytes| bytes >= choose::REPLAYED_SEGMENT_BYTES)
 }
 
-fn is_replayed(log: &Log) -> bool {
+/// Whether a coordinator reads the whole log when it takes the partition over.
+pub fn is_replayed(log: &Log) -> bool {
     log.log_dir().options.replayed_topics.contains(&log.partition().topic.as_str())
 }
 

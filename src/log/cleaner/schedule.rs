@@ -26,7 +26,9 @@ const INTERRUPTING_BYTES_MAX: u64 = 256 << 20;
 pub struct DueLog {
     pub partition: TopicPartition,
     pub is_urgent: bool,
-    /// Nothing can be done for the log now, so it gets no turn. Its delay counts all the same.
+    /// Whether anything can be done for the log now. If not, it gets no turn, but its delay counts.
+    pub has_work: bool,
+    /// The log's dirty part waits for the end of a transaction, or for the high watermark.
     pub is_blocked: bool,
     pub size_bytes: u64,
     pub dirty_ratio: f64,
@@ -67,6 +69,8 @@ struct Queued {
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
     due_since: Duration,
+    /// How long the log had been due at the last survey, if that found it blocked. Otherwise zero.
+    blocked_for: Duration,
     ticket: u64,
     has_too_many_keys: bool,
 }
@@ -82,13 +86,16 @@ impl Schedule {
         due.sort_by(|one, other| other.dirty_ratio.total_cmp(&one.dirty_ratio));
         let mut ranked = Vec::with_capacity(due.len());
         for log in due {
-            let waiting = before.remove(&log.partition).unwrap_or_else(|| Waiting {
+            let mut waiting = before.remove(&log.partition).unwrap_or_else(|| Waiting {
                 due_since: now,
+                blocked_for: Duration::ZERO,
                 ticket: self.take_ticket(),
                 has_too_many_keys: false,
             });
+            waiting.blocked_for =
+                if log.is_blocked { now.saturating_sub(waiting.due_since) } else { Duration::ZERO };
             self.waiting.insert(log.partition.clone(), waiting);
-            if log.is_blocked {
+            if !log.has_work {
                 continue;
             }
 
@@ -145,6 +152,12 @@ impl Schedule {
         self.waiting.iter().map(move |(partition, one)| (partition, now.saturating_sub(one.due_since)))
     }
 
+    /// Returns how long a log had been due when the last survey found it blocked, or zero if it is not
+    /// blocked. Unlike the delay, this does not grow between two surveys.
+    pub fn blocked_for(&self, partition: &TopicPartition) -> Duration {
+        self.waiting.get(partition).map_or(Duration::ZERO, |one| one.blocked_for)
+    }
+
     fn take_first(&mut self, is_wanted: impl Fn(&Queued) -> bool) -> Option<Queued> {
         // Another thread may have taken a log from the previous queue.
         let is_free = |queued: &Queued| !self.running.contains(&queued.partition);
@@ -169,6 +182,7 @@ mod tests {
         DueLog {
             partition: partition_of(topic, 0),
             is_urgent: false,
+            has_work: true,
             is_blocked: false,
             size_bytes: 1 << 30,
             dirty_ratio,

@@ -103,6 +103,43 @@ fn overdue_log_that_an_open_transaction_blocks_is_reported() {
 }
 
 #[test]
+fn blocked_log_without_max_lag_is_reported_and_sooner_if_a_coordinator_replays_it() {
+    let mut fixture = Fixture::new();
+    fixture.options.replayed_topics = &["offsets"];
+    fixture.reopen_logs();
+    let logs = ["offsets", "other"].map(|topic| fixture.log_of(topic, 0, large_segments()));
+    for log in &logs {
+        super::transactions::data(log, 5, 0, &[("other", Some("open"))]);
+        erase(log, NOW);
+        roll(log);
+    }
+    let delayed = || {
+        let all = fixture.dirs().delayed_cleanings().into_iter();
+        all.map(|one| (one.partition.topic.to_string(), one.delay)).collect::<Vec<_>>()
+    };
+
+    assert_eq!(next_topic(&fixture), None);
+    fixture.clock.advance(LAG);
+    assert_eq!(delayed(), [], "the transactions may have ended since the survey");
+
+    // The log keeps growing, so the cleaner rolls it.
+    put_large(&logs[0], 8, |_| "group".to_owned());
+    assert_eq!(next_topic(&fixture), None);
+    assert_eq!(delayed(), [("offsets".to_owned(), LAG)]);
+
+    fixture.clock.advance(Duration::from_secs(3600));
+    assert_eq!(next_topic(&fixture), None);
+    assert_eq!(delayed().len(), 2);
+
+    for log in &logs {
+        super::transactions::marker(log, 5, true);
+        log.update_high_watermark(log.log_end_offset());
+        clean(&fixture);
+    }
+    assert_eq!(delayed(), []);
+}
+
+#[test]
 fn log_with_old_timestamps_is_rolled_once_in_each_max_lag() {
     let fixture = Fixture::new();
     let log = fixture.log(with_lag());
