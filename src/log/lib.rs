@@ -98,7 +98,8 @@
 //!
 //! Some damage cannot be seen, or is seen only late:
 //!
-//! - If the log of a killed broker is cut within the records of its last five seconds, nothing shows that.
+//! - If the log of a killed broker is cut within the records of its last five seconds, nothing shows that,
+//!   unless all its segments are gone (`log_dir/young_logs.rs`).
 //! - If the value of a destroyed record contains Kafka batches, they can pass for batches of the log.
 //! - No checksum covers the offset of a batch. Each read checks the offset, unless the batch is sent with
 //!   `sendfile`. If the wrong offset lies within a gap that compaction has left, only the scrub can find it.

@@ -23,6 +23,7 @@ use crate::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log_dir::on_disk::{Found, read_topic_id};
 use crate::log_dir::removals::Disposal;
 use crate::log_dir::strays::{NAME_IS_TAKEN, RenamedStray, TWO_LOGS, extent_on_disk, keep};
+use crate::log_dir::young_logs::YoungLogs;
 use crate::log_dir::{LogDir, LogDirsOptions};
 use crate::moves::Interrupted;
 use crate::partition_log::ClosedLogState;
@@ -123,6 +124,9 @@ impl Opened {
         identity.store(&volume).map_err(failed)?;
         self.unclean |= !clean;
         let checkpoints = OffsetCheckpoints::read(&volume).map_err(failed)?;
+        let young_logs =
+            if clean || lost.pages { YoungLogs::discard(&volume) } else { YoungLogs::read(&volume) };
+        let young_logs = young_logs.map_err(failed)?;
         let storage = if self.log_dirs.is_empty() {
             options.storage.clone()
         } else {
@@ -172,18 +176,35 @@ impl Opened {
                 }
             }
         }
-        let left = ends.into_iter().flatten().filter(|(_, end)| end.log_end > 0);
-        let missing = left.map(|(partition, end)| (partition, Some(end)));
-        let committed = log_dir.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
-        for (partition, end) in missing.chain(committed.into_iter().map(|partition| (partition, None))) {
-            if !self.found.contains_key(&partition) && !is_kraft_log(&partition) {
-                let topic_id = end.as_ref().map(|end| end.topic_id);
-                let found = Found { log_dir: Arc::clone(&log_dir), topic_id, end };
-                self.missing.entry(partition).or_insert(found);
-            }
-        }
+        *log_dir.young_logs.lock() = young_logs;
+        self.note_missing(&log_dir, ends.unwrap_or_default());
         self.log_dirs.push(log_dir);
         Ok(())
+    }
+
+    /// Notes the logs that `log_dir` had in the last run, and whose directories were not found. `ends` has
+    /// those that a clean stop has listed.
+    fn note_missing(&mut self, log_dir: &Arc<LogDir>, ends: HashMap<TopicPartition, LogEnd>) {
+        let mut note = |partition: TopicPartition, topic_id, end| {
+            if !self.found.contains_key(&partition) && !is_kraft_log(&partition) {
+                self.missing.entry(partition).or_insert(Found {
+                    log_dir: Arc::clone(log_dir),
+                    topic_id,
+                    end,
+                });
+            }
+        };
+
+        for (partition, end) in ends.into_iter().filter(|(_, end)| end.log_end > 0) {
+            note(partition, Some(end.topic_id), Some(end));
+        }
+        for (partition, topic_id) in log_dir.young_logs.lock().iter() {
+            note(partition.clone(), Some(topic_id), None);
+        }
+        let committed = log_dir.checkpoints.lock().partitions_with(Checkpoint::HighWatermark);
+        for partition in committed {
+            note(partition, None, None);
+        }
     }
 }
 

@@ -49,6 +49,8 @@ pub const ENDS_CHECKPOINT: &str = "ketcd-log-ends";
 pub const RUN_MARKER: &str = "ketcd-run";
 /// ketcd only: checksums of [`LOG_START_CHECKPOINT`], for which Kafka's format has no field.
 pub const LOG_START_SUMS: &str = "ketcd-log-start-crc";
+/// ketcd only: the logs that were opened before [`REPLICATION_CHECKPOINT`] had an offset for them.
+pub const YOUNG_LOGS: &str = "ketcd-young-logs";
 /// ketcd only: the holes and the losses that health reports, also after a restart.
 pub const DAMAGE_REPORT: &str = "ketcd-damage";
 /// ketcd only: progress of the scrub.

@@ -144,12 +144,16 @@ impl LogDir {
         Checkpoint::ALL.into_iter().try_for_each(|kind| self.forget_kind(kind, partitions.clone()))
     }
 
-    /// Removes partitions from one checkpoint, and writes it if it contains one of them.
+    /// Removes partitions from one checkpoint, and writes it if it contains one of them. The list of young
+    /// logs stands in for their high watermarks, so it forgets them together with that checkpoint.
     pub fn forget_kind<'a>(
         &self,
         kind: Checkpoint,
         partitions: impl Iterator<Item = &'a TopicPartition> + Clone,
     ) -> io::Result<()> {
+        if kind == Checkpoint::HighWatermark {
+            self.young_logs.lock().remove(&self.volume, partitions.clone())?;
+        }
         self.write_checkpoints(|checkpoints| {
             if !partitions.clone().any(|partition| checkpoints.find(kind, partition).is_some()) {
                 return Ok(());

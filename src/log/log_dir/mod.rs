@@ -10,6 +10,7 @@ pub(super) mod on_disk;
 pub(super) mod removals;
 pub(super) mod settings_check;
 pub(super) mod strays;
+pub(super) mod young_logs;
 
 use std::collections::{BTreeSet, VecDeque};
 use std::io;
@@ -36,6 +37,7 @@ use self::offset_checkpoints::OffsetCheckpoints;
 use self::removals::Removals;
 use self::settings_check::SettingsChecks;
 use self::strays::RenamedStray;
+use self::young_logs::YoungLogs;
 use super::background::io_threads::Storage;
 use super::callbacks::Callback;
 use super::error::{FileError, Unusable};
@@ -179,6 +181,8 @@ pub(crate) struct LogDir {
     /// The offset checkpoints as they are on the disk. Only [`LogDir::write_checkpoints`] changes them.
     pub checkpoints: Mutex<OffsetCheckpoints>,
     checkpoint_writer: CheckpointWriter,
+    /// Held while its file is written, so only threads that may wait for the disk lock it.
+    pub young_logs: Mutex<YoungLogs>,
     directory_lock: Mutex<Option<DirectoryLock>>,
 }
 
@@ -223,6 +227,7 @@ impl LogDir {
             sendable_files: Mutex::default(),
             checkpoints: Mutex::new(checkpoints),
             checkpoint_writer: CheckpointWriter::default(),
+            young_logs: Mutex::default(),
             directory_lock: Mutex::new(Some(directory_lock)),
         })
     }

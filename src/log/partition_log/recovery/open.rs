@@ -65,6 +65,7 @@ use crate::segment::scan::Scan;
 pub(crate) fn open(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Writer, Unusable> {
     let failed = |error| log.log_dir().classify("open of a log", error);
     let opened = open_files(log, closed, accepts_damage).map_err(failed)?;
+    log.report_optional(note_if_young(log));
     let is_at_point = opened.is_at_point(log);
     let Opened { mut writer, mut segments, .. } = opened;
 
@@ -83,6 +84,30 @@ pub(crate) fn open(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Res
         log.report_point(writer.write_point(log));
     }
     Ok(writer)
+}
+
+/// Makes sure that the start after a kill knows of this log, even if its files are gone by then.
+fn note_if_young(log: &Log) -> std::io::Result<()> {
+    let log_dir = log.log_dir();
+    if log_dir.checkpoints.lock().get(Checkpoint::HighWatermark, log.partition()) > 0 {
+        return Ok(());
+    }
+    log_dir.young_logs.lock().add(&log_dir.volume, log.partition(), log.topic_id())
+}
+
+/// Fails with [`Unusable::EndMissing`] if a log without segments is known to have had records, or may have
+/// had records that no checkpoint shows. `listing` has the files that are left.
+fn check_without_segments(log: &Log, closed: &Closed, listing: Option<&Listing>) -> Result<(), Unusable> {
+    let start = log.log_start_offset();
+    log.check_end(start.get())?;
+
+    // A log that begins again is without segments for a moment, and then has their renamed files.
+    let was_emptied = listing.is_some_and(|listing| !listing.left_behind.is_empty());
+    let is_young = log.log_dir().young_logs.lock().contains(log.partition(), log.topic_id());
+    if matches!(closed, Closed::Unclean) && is_young && !was_emptied {
+        return Err(Unusable::EndMissing { end: start, known: start });
+    }
+    Ok(())
 }
 
 /// Creates, reopens or recovers the files of a log, depending on how the log was `closed`.
@@ -108,7 +133,7 @@ fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<O
         }
         warn!(partition = %log.partition(), "files changed since the log was closed; recovering");
     }
-    recover(log, accepts_damage, matches!(closed, Closed::Unfinished))
+    recover(log, closed, accepts_damage)
 }
 
 /// The writer and the segments of a log whose files were opened, before readers can see them.
@@ -193,15 +218,15 @@ pub(crate) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, file_byt
 /// Recovers a log after an unclean stop, after a failed change of its files, or if its files have changed
 /// since a clean close. Keeps everything up to the first bad batch after the recovery point.
 ///
-/// `accepts_damage` allows the log to lose records that it once had. `has_readers` says that readers may
-/// still have the last file mapped, so that the file must not shrink.
-fn recover(log: &Arc<Log>, accepts_damage: bool, has_readers: bool) -> Result<Opened, FileError> {
+/// `accepts_damage` allows the log to lose records that it once had.
+fn recover(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
     let accepts_damage = accepts_damage || mutated(Mutation::S9CutAndGoOn);
+    // Readers may still have the last file mapped, so that the file must not shrink.
+    let has_readers = matches!(closed, Closed::Unfinished);
     let start = log.log_start_offset().get();
     let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
     if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
-        // Without segments, the log ends at its start offset. Fail if it is known to have had later records.
-        log.check_end(start)?;
+        check_without_segments(log, closed, listing.as_ref())?;
     }
     let Some(mut listing) = listing else { return begin_without_segments(log, start) };
     let mut rows = SegmentList::read(&log.location())?;

@@ -118,7 +118,9 @@ fn list_and_snapshots_do_not_grow_with_the_points() {
 #[test]
 fn log_that_was_only_read_opens_and_closes_without_a_write() {
     let mut fixture = fixture();
-    fill(&fixture.log(dense()), 50);
+    let log = fixture.log(dense());
+    fill(&log, 50);
+    log.update_high_watermark(at(50));
     fixture.close();
     fixture.open();
 

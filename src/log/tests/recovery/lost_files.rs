@@ -70,6 +70,47 @@ fn log_that_is_copied_again_forgets_the_transaction_that_was_open_in_its_lost_fi
 }
 
 #[test]
+fn files_that_are_removed_after_a_kill_are_missed_before_the_first_checkpoint() {
+    for (loses_folder, is_from_earlier_run) in [(true, false), (false, false), (true, true)] {
+        let mut fixture = registered();
+        if is_from_earlier_run {
+            fixture.log(rolling()).flush().wait_blocking().unwrap();
+            fixture.reopen_logs();
+        }
+        put(&fixture.log(rolling()), &[("k", Some("v"))]);
+        fixture.crash();
+        if loses_folder {
+            fs::remove_dir_all(fixture.path().join("t-0")).unwrap();
+        } else {
+            remove_all(&fixture, ".log");
+        }
+
+        // A second kill does not hide the loss.
+        fixture.open();
+        fixture.crash();
+        start_after_loss(&mut fixture);
+        fixture.crash();
+        assert_eq!(start(&mut fixture).log_end_offset(), at(0));
+    }
+}
+
+#[test]
+fn log_that_was_never_used_or_was_deleted_is_not_missed_after_a_kill() {
+    let mut fixture = registered();
+    let [deleted, kept] = ["t", "kept"].map(|topic| fixture.log_of(topic, 0, rolling()));
+    put(&deleted, &[("k", Some("v"))]);
+    put(&kept, &[("k", Some("v"))]);
+    fixture.dirs().delete_log(&deleted, ANY_REASON, None).wait_blocking().unwrap();
+    drop((deleted, kept, fixture.log_of("unused", 0, rolling())));
+    fixture.crash();
+    fs::remove_dir_all(fixture.path().join("kept-0")).unwrap();
+
+    fixture.open();
+    let is_missed = |topic| fixture.log_of(topic, 0, rolling()).settled().wait_blocking().is_err();
+    assert_eq!(["t", "unused", "kept"].map(is_missed), [false, false, true]);
+}
+
+#[test]
 fn snapshots_indexes_and_recovery_point_of_lost_segments_do_not_describe_new_records() {
     let mut fixture = registered();
     let log = fixture.log(rolling());

@@ -155,6 +155,20 @@ async fn loss_of_all_disks_stays_in_health_until_it_is_accepted() {
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn folder_of_an_only_replica_that_is_removed_before_its_first_checkpoint_is_reported() {
+    let settings = ["replica.high.watermark.checkpoint.interval.ms=3600000"];
+    let Some(mut brokers) = Brokers::start(&settings).await else { return };
+    brokers.create_topic(1, "unused", &[&[1]], &[]).await;
+    brokers.create_topic(1, "t", &[&[1]], &[]).await;
+    brokers.put("key", Some("v")).await;
+
+    brokers.kill(1);
+    fs::remove_dir_all(brokers.data_of(1).join("t-0")).unwrap();
+    brokers.restart(1).await;
+    is_reported_until_accepted(&mut brokers, "no log for 1 partition (t-0)").await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn only_replica_from_an_older_snapshot_does_not_reuse_committed_offsets() {
     let Some(mut brokers) = Brokers::filled(&[1], &[]).await else { return };
     let data = brokers.data_of(1);
