@@ -137,8 +137,9 @@ impl EntryStream {
         // This read finds a member that responds.
         connector.read(keys.bytes(&Key::Cluster)).await?;
 
-        let (requests, stream) = connector.watch(&keys, next_revision).await?.response.split();
-        Ok(Self { _requests: requests, responses: Responses::new(stream, 0), connector, keys, next_revision })
+        let (requests, responses) =
+            Responses::split(connector.watch(&keys, next_revision).await?.response, 0);
+        Ok(Self { _requests: requests, responses, connector, keys, next_revision })
     }
 
     /// The next changes, always of whole revisions. If its member of etcd fails, the stream continues at

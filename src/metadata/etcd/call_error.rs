@@ -18,6 +18,8 @@ const AUTH_REQUIRED: &str = "user name is empty";
 const TOKEN_INVALID: &str = "invalid auth token";
 /// Part of etcd's message for an auth token from before a change of users or roles.
 const TOKEN_OLD: &str = "auth store is old";
+/// The same message from the calls that pass on the error of etcd's auth store unchanged.
+const TOKEN_OLD_IN_STORE: &str = "revision in header is old";
 
 /// Why a call failed. Retries, waits and responses to clients follow from this classification alone.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -97,9 +99,8 @@ impl CallError {
     }
 
     /// Whether etcd refuses the auth token, or has enabled authentication since the last login.
-    pub(super) fn needs_login(&self) -> bool {
-        let why = self.to_string();
-        [TOKEN_INVALID, TOKEN_OLD, AUTH_REQUIRED].iter().any(|text| why.contains(text))
+    pub(crate) fn needs_login(&self) -> bool {
+        asks_for_login(&self.to_string())
     }
 
     /// Whether the requested revision is compacted.
@@ -135,6 +136,11 @@ impl From<CallError> for MetadataError {
     fn from(error: CallError) -> Self {
         error.about("a request")
     }
+}
+
+/// Whether a message of etcd refuses the auth token, or a call without one.
+pub(super) fn asks_for_login(message: &str) -> bool {
+    [TOKEN_INVALID, TOKEN_OLD, TOKEN_OLD_IN_STORE, AUTH_REQUIRED].iter().any(|text| message.contains(text))
 }
 
 /// The causes of a status, the innermost one last.

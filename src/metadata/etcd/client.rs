@@ -8,14 +8,15 @@ use std::time::Duration;
 
 use etcd_client::{
     Channel, Client, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, WatchOptions,
-    WatchStream,
+    WatchResponse, WatchStream,
 };
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 use ketcd_base::net;
 use parking_lot::Mutex;
 use tokio::sync::Notify;
+use tonic::Status;
 
-use super::call_error::CallError;
+use super::call_error::{CallError, asks_for_login};
 use super::login::{Identity, Login};
 use super::response_time::ResponseTime;
 use super::{channel, tls};
@@ -73,7 +74,8 @@ pub struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// Renews the lease, without a time limit. Returns the granted time to live.
+    /// Renews the lease, without a time limit. Returns the granted time to live. The stream keeps the auth
+    /// token with which it was opened, and etcd ends it when that token has expired.
     pub async fn renew(&mut self) -> Result<Duration, CallError> {
         let exchange = async {
             self.requests.keep_alive().await?;
@@ -84,11 +86,30 @@ impl KeepAlive {
                 Ok(Duration::from_secs(response.ttl().unsigned_abs()))
             }
             Ok(Some(_)) => Err(CallError::LeaseGone),
-            // The server ended the stream, for example because its leader or the password has changed.
-            Ok(None) | Err(_) => {
+            Ok(None) => {
                 let why = "the lease keep-alive stream ended".to_owned();
                 Err(CallError::Transient { why, changed_nothing: false })
             }
+            Err(error) => Err(CallError::of(error, false)),
+        }
+    }
+}
+
+/// An open watch.
+pub struct Watch {
+    pub stream: WatchStream,
+    /// The response to the request that has created the watch. It is no longer in `stream`.
+    pub created: Option<WatchResponse>,
+}
+
+impl Watch {
+    /// Waits for the first response. etcd refuses an auth token in that response, and not with an error.
+    async fn of(mut stream: WatchStream) -> Result<Self, Error> {
+        match stream.message().await? {
+            Some(refusal) if refusal.canceled() && asks_for_login(refusal.cancel_reason()) => {
+                Err(Error::GRpcStatus(Status::unauthenticated(refusal.cancel_reason())))
+            }
+            created => Ok(Self { stream, created }),
         }
     }
 }
@@ -263,8 +284,7 @@ impl Connector {
     }
 
     /// Runs one call with a deadline. If a server did not accept it, it is sent to the next endpoint
-    /// immediately; an expired auth token is renewed in the same way. The first DNS lookup of a name does not
-    /// count towards the deadline.
+    /// immediately. The first DNS lookup of a name does not count towards the deadline.
     pub(crate) async fn call<T, F>(&self, call: impl Fn(Client) -> F + Send + Sync) -> Result<T, CallError>
     where
         T: Send + 'static,
@@ -307,20 +327,34 @@ impl Connector {
         self.call_once(&call).await
     }
 
+    /// Sends a call to the current endpoint. A refused auth token is no failure of that endpoint, because
+    /// tokens expire regularly: the call is sent there again after a new login.
     async fn call_once<T, F>(&self, call: impl Fn(Client) -> F + Send) -> Result<Served<T>, CallError>
     where
         T: Send + 'static,
         F: Future<Output = Result<T, Error>> + Send + 'static,
     {
-        let Served { response: identity, connection } = self.connect().await?;
-        let client = channel::client(connection.channel.clone(), identity.token()).await?;
-        let request = call(client).map_err(|error| CallError::of(error, false));
+        let mut is_repeated = false;
+        loop {
+            let Served { response: identity, connection } = self.connect().await?;
+            let client = channel::client(connection.channel.clone(), identity.token()).await?;
+            let request = call(client).map_err(|error| CallError::of(error, false));
 
-        match self.0.response_time.within_timeout(Box::pin(request)).await {
-            Some(Ok(response)) => Ok(Served { response, connection }),
-            Some(Err(error)) => Err(self.after_error(error, &connection, &identity)),
-            None => Err(self.after_timeout(connection, identity)),
+            match self.0.response_time.within_timeout(Box::pin(request)).await {
+                Some(Ok(response)) => return Ok(Served { response, connection }),
+                Some(Err(error)) if self.needs_login(&error) && !is_repeated => {
+                    self.0.login.forget(&identity)
+                }
+                Some(Err(error)) => return Err(self.after_error(error, &connection, &identity)),
+                None => return Err(self.after_timeout(connection, identity)),
+            }
+            is_repeated = true;
         }
+    }
+
+    /// Whether a new login can remove the cause of `error`.
+    fn needs_login(&self, error: &CallError) -> bool {
+        self.0.options.user.is_some() && error.needs_login()
     }
 
     /// Connects and logs in, as far as that is necessary.
@@ -337,7 +371,7 @@ impl Connector {
     }
 
     fn after_error(&self, mut error: CallError, connection: &Connection, identity: &Identity) -> CallError {
-        if self.0.options.user.is_some() && error.needs_login() {
+        if self.needs_login(&error) {
             self.0.login.forget(identity);
             error = CallError::Transient { why: error.to_string(), changed_nothing: true };
         }
@@ -475,7 +509,7 @@ impl Connector {
     }
 
     /// Opens a watch on all keys of a cluster, starting with the events of `revision`.
-    pub async fn watch(&self, keys: &Keys, revision: i64) -> Result<Served<WatchStream>, CallError> {
+    pub async fn watch(&self, keys: &Keys, revision: i64) -> Result<Served<Watch>, CallError> {
         let from = keys.prefix().as_bytes().to_vec();
         let options = WatchOptions::new()
             .with_range(prefix_end(&from))
@@ -486,7 +520,7 @@ impl Connector {
             let from = from.clone();
             let options = Some(options.clone());
             let mut client = client.watch_client().max_decoding_message_size(DECODED_BYTES_MAX);
-            async move { client.watch(from, options).await }
+            async move { Watch::of(client.watch(from, options).await?).await }
         })
         .await
     }

@@ -219,15 +219,16 @@ pub(super) struct Lease {
 }
 
 impl Lease {
-    /// Renews on the open stream, or on a new one.
+    /// Renews on the open stream. Opens a new stream if there is none, or if its auth token has expired.
     async fn renew(&self, stream: Option<KeepAlive>) -> Result<Granted, CallError> {
-        let Some(mut stream) = stream else {
-            return Ok(Granted { ttl: self.ttl, stream: self.connector.keep_alive(self.id).await? });
-        };
-
-        let renewal = self.connector.response_time().clone().measure(stream.renew());
-        let ttl = timeout(self.ttl, renewal).await.map_err(|_| CallError::timed_out("renewal"))??;
-        Ok(Granted { ttl, stream })
+        if let Some(mut stream) = stream {
+            let renewal = self.connector.response_time().clone().measure(stream.renew());
+            match timeout(self.ttl, renewal).await.map_err(|_| CallError::timed_out("renewal"))? {
+                Err(error) if error.needs_login() => {}
+                renewed => return Ok(Granted { ttl: renewed?, stream }),
+            }
+        }
+        Ok(Granted { ttl: self.ttl, stream: self.connector.keep_alive(self.id).await? })
     }
 
     async fn check_key(&self) -> Result<(), CallError> {

@@ -19,7 +19,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use etcd_client::{WatchRequestSender, WatchStream};
+use etcd_client::WatchRequestSender;
 use futures_util::future::{Fuse, FusedFuture as _, FutureExt as _};
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{TopicId, task};
@@ -36,7 +36,7 @@ use self::responses::{Batch, End, Responses};
 use self::revisions::KeyRevisions;
 use super::context::EtcdContext;
 use super::etcd::call_error::CallError;
-use super::etcd::client::Served;
+use super::etcd::client::{Served, Watch};
 use super::image::ClusterImage;
 use super::image::apply::{Anomaly, Applied, KeyEvent, Loading, apply};
 use super::keys::Key;
@@ -272,7 +272,7 @@ impl ImageWatcher {
             // The stream may have ended because etcd was restored, and the changes that it lacks now are no
             // events.
             Ok(watch) => match self.revision_unless_restored().await {
-                Ok(None) => End::Reload("etcd was restored from a backup"),
+                Ok(None) => End::Reload("etcd was restored from a backup, or has another cluster"),
                 Ok(Some(reached)) => self.consume(watch, start, reached).await,
                 Err(error) => End::Stream(error.into()),
             },
@@ -282,9 +282,8 @@ impl ImageWatcher {
     }
 
     /// Applies the events of a watch from the revision `start`. `reached` is a revision that etcd has.
-    async fn consume(&mut self, watch: Served<WatchStream>, start: i64, mut reached: i64) -> End {
-        let (mut requests, responses) = watch.response.split();
-        let mut responses = Responses::new(responses, start);
+    async fn consume(&mut self, watch: Served<Watch>, start: i64, mut reached: i64) -> End {
+        let (mut requests, mut responses) = Responses::split(watch.response, start);
         let mut delivery = Delivery::after(start - 1);
         let cell = Arc::clone(&self.context.cell);
         let session = Arc::clone(&self.context.session);

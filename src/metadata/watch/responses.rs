@@ -1,11 +1,12 @@
 //! Converts watch responses to batches of whole revisions: joins fragments and combines queued responses.
 
 use etcd_client::proto::{PbEvent, PbWatchResponse};
-use etcd_client::{WatchResponse, WatchResponseStream};
+use etcd_client::{WatchRequestSender, WatchResponse, WatchResponseStream};
 use futures_util::FutureExt as _;
 use ketcd_base::types::mutation::{Mutation, mutated};
 
 use super::error::WatchError;
+use crate::etcd::client::Watch;
 use crate::image::apply::{Change, KeyEvent};
 
 /// Maximum number of events for which queued responses are combined into one batch, and so one image.
@@ -35,19 +36,26 @@ pub(crate) enum End {
 /// A stream of watch responses.
 pub(crate) struct Responses {
     stream: WatchResponseStream,
+    /// The first response, until the collector has taken it.
+    created: Option<WatchResponse>,
     collector: Collector,
 }
 
 impl Responses {
-    /// The responses to a watch that was requested from revision `start`.
-    pub fn new(stream: WatchResponseStream, start: i64) -> Self {
-        Self { stream, collector: Collector { start, ..Collector::default() } }
+    /// Splits a watch that was requested from revision `start` into its requests and its responses.
+    pub fn split(Watch { stream, created }: Watch, start: i64) -> (WatchRequestSender, Self) {
+        let (requests, stream) = stream.split();
+        (requests, Self { stream, created, collector: Collector { start, ..Collector::default() } })
     }
 
     /// The next batch. Cancel safe: nothing read from the stream is lost.
     pub async fn next(&mut self) -> Result<Batch, End> {
         loop {
-            let response = match self.stream.message().await {
+            let message = match self.created.take() {
+                None => self.stream.message().await,
+                created => Ok(created),
+            };
+            let response = match message {
                 Ok(Some(WatchResponse(response))) => response,
                 Ok(None) => return Err(End::Stream(WatchError::Ended)),
                 Err(error) => return Err(End::Stream(error.into())),

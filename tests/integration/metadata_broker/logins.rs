@@ -1,10 +1,14 @@
 //! A login is expensive for etcd, so a broker needs few of them.
 
+use std::time::Duration;
+
+use harness::etcd::{Options, Release};
 use harness::store::Server;
-use ketcd::metadata::REQUEST_TIMEOUT;
+use harness::{Etcd, block_on, directory, skip};
+use ketcd::metadata::{Metadata, REQUEST_TIMEOUT};
 
 use crate::metadata_broker::proxy::{Fault, PASSWORD, Proxy};
-use crate::metadata_broker::server::{Broker, default_limits};
+use crate::metadata_broker::server::{Broker, default_limits, new_topic};
 
 crate::on_real_servers!(
     one_login_serves_all_connections_and_outlasts_a_stall,
@@ -90,4 +94,51 @@ async fn token_from_a_longer_raft_log_is_replaced(server: &mut Server) {
 
     let has_read = |why: String| why.contains("etcd has no cluster of this name");
     broker.until("a response", |metadata| metadata.session().why.is_some_and(has_read)).await;
+}
+
+/// Each token expires between two renewals of the lease.
+fn expiry_of_tokens_is_no_outage(argument: String) {
+    block_on(async {
+        let options = Options { release: Release::Current, arguments: vec![argument], ..Options::default() };
+        let server = match Etcd::start_with(options).await {
+            Ok(etcd) => Server::Real(etcd),
+            Err(why) => return skip(&why),
+        };
+        enable_auth(&server).await;
+        let proxy = Proxy::to(server.port()).await;
+        let broker = Broker::start_with(&proxy.endpoint(), 1, |options| {
+            options.session_ttl = Duration::from_secs(18);
+            options.connection.user = Some("root".to_owned());
+            options.connection.password = Some(PASSWORD.into());
+        })
+        .await;
+        let epoch = broker.metadata.broker_epoch();
+
+        let is_renewal_near = |metadata: &Metadata| metadata.session().remaining < Duration::from_secs(14);
+        for topic in ["a", "b", "c"] {
+            broker.until("the lease is older", is_renewal_near).await;
+            broker.until("a renewal", |metadata| !is_renewal_near(metadata)).await;
+            broker.metadata.create_topic(new_topic(topic, 1)).await.unwrap();
+        }
+        assert!(proxy.logins() > 1, "no token has expired");
+        assert_eq!((broker.metadata.counters().outage_ms, broker.metadata.broker_epoch()), (0, epoch));
+    });
+}
+
+mod long {
+    use super::{directory, expiry_of_tokens_is_no_outage};
+
+    #[test]
+    fn expiry_of_jwt_tokens_is_no_outage() {
+        let folder = directory();
+        let key = folder.path().join("key");
+        std::fs::write(&key, "the key of the tokens").unwrap();
+        let settings = format!("priv-key={},sign-method=HS256,ttl=4s", key.display());
+        expiry_of_tokens_is_no_outage(format!("--auth-token=jwt,{settings}"));
+    }
+
+    #[test]
+    fn expiry_of_simple_tokens_is_no_outage() {
+        expiry_of_tokens_is_no_outage("--auth-token-ttl=1".to_owned());
+    }
 }
