@@ -33,7 +33,8 @@ pub struct EtcdDatabase {
     pub revision: i64,
     /// Size of its file in bytes.
     pub size_bytes: u64,
-    /// The limit of that size in bytes; `None` if the server does not report it (before etcd 3.6).
+    /// The limit of that size in bytes; `None` if there is no limit, which the server reports as a negative
+    /// number, or if the server does not report it (before etcd 3.6).
     pub quota_bytes: Option<u64>,
     /// The NOSPACE alarm is raised: etcd refuses every write until an operator disarms it.
     pub is_full: bool,
@@ -199,7 +200,7 @@ impl EtcdDatabase {
             Ok(status) => Self {
                 revision: status.header().map_or(0, etcd_client::ResponseHeader::revision),
                 size_bytes: status.db_size().unsigned_abs(),
-                quota_bytes: Some(status.db_size_quota().unsigned_abs()).filter(|quota| *quota > 0),
+                quota_bytes: u64::try_from(status.db_size_quota()).ok().filter(|quota| *quota > 0),
                 ..database
             },
             Err(Refusal { why }) => Self { status_refusal: Some(why), ..database },

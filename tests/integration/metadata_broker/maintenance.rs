@@ -91,3 +91,29 @@ async fn refused_compaction_is_reported_until_the_user_has_the_role_root(server:
     login("root").await.unwrap().user_grant_role("limited", "root").await.unwrap();
     broker.until("the permission", |metadata| metadata.etcd_database().compaction_refusal.is_none()).await;
 }
+
+mod long {
+    use harness::etcd::{Options, Release};
+    use harness::{Etcd, block_on, skip};
+
+    use super::Broker;
+
+    #[test]
+    fn database_without_a_quota_is_not_nearly_full() {
+        block_on(async {
+            let arguments = vec!["--quota-backend-bytes=-1".to_owned()];
+            let options = Options { release: Release::Current, arguments, ..Options::default() };
+            let etcd = match Etcd::start_with(options).await {
+                Ok(etcd) => etcd,
+                Err(why) => return skip(&why),
+            };
+            let broker = Broker::start(&etcd.endpoint(), 1).await;
+            broker
+                .until("the size of the database", |metadata| metadata.etcd_database().size_bytes > 0)
+                .await;
+
+            let database = broker.metadata.etcd_database();
+            assert_eq!((database.quota_bytes, database.is_nearly_full()), (None, false));
+        });
+    }
+}
