@@ -80,9 +80,9 @@
 //!   cluster, or is in the middle of a replacement. The broker keeps its image and fences itself. If etcd was
 //!   rolled back, the broker also stores its refusal, and tells the other brokers through a lease
 //!   (`restore/refusal.rs`).
-//! - **`Accepted`**: etcd has lost a change, but `etcd.accept.rollback` is set. The broker begins a new
-//!   *generation* of the metadata, which is a number that grows whenever an operator restores a backup or
-//!   accepts a rollback.
+//! - **`Accepted`**: etcd has lost a change of this cluster, but `etcd.accept.rollback` is set. The broker
+//!   begins a new *generation* of the metadata, which is a number that grows whenever an operator restores a
+//!   backup or accepts a rollback.
 //! - **`Replaced`**: etcd has a later generation, such as `ketcd meta restore` writes. Where the operator has
 //!   not seen that a restored value differs, the broker holds the safer of the two values (rule E16).
 //!

@@ -70,7 +70,8 @@ pub struct Evidence {
     pub refusal: Option<MetadataError>,
     /// The topics whose keys were deleted while they were in use, as the watch has shown.
     pub with_deleted_keys: BTreeSet<TopicId>,
-    /// Whether `etcd.accept.rollback` is set.
+    /// Whether `etcd.accept.rollback` is set. It accepts any state of the broker's own cluster, and never
+    /// another cluster.
     pub accepts_rollback: bool,
 }
 
@@ -83,11 +84,10 @@ pub fn classify(known: &ClusterImage, fresh: &ClusterImage, evidence: &Evidence)
         return Continuity::Replaced;
     }
 
+    let is_same_cluster = known.cluster_id.is_empty() || fresh.cluster_id == known.cluster_id;
     match objection(known, fresh, evidence) {
-        Some(error) if evidence.accepts_rollback && error.is_older_etcd() => Continuity::Accepted,
-        Some(error) if !evidence.accepts_rollback && !mutated(Mutation::E13Believes) => {
-            Continuity::Refused(error)
-        }
+        Some(_) if evidence.accepts_rollback && is_same_cluster => Continuity::Accepted,
+        Some(error) if !mutated(Mutation::E13Believes) => Continuity::Refused(error),
         _ if evidence.snapshot_end.is_some() => Continuity::Restored,
         _ => {
             let mut lost = deleted_keys::settings(known, fresh);
@@ -104,6 +104,7 @@ pub fn is_in_doubt(known: &ClusterImage, next: &ClusterImage) -> bool {
     let has_lost_cluster =
         known.revision_of(&Key::Cluster).is_some() && next.revision_of(&Key::Cluster).is_none();
     has_lost_cluster
+        || (!known.cluster_id.is_empty() && next.cluster_id != known.cluster_id)
         || next.position().restore() != known.position().restore()
         || !deleted_keys::settings(known, next).is_empty()
 }
@@ -172,6 +173,18 @@ mod tests {
         assert_eq!(overtaken(&after_refusal(InHistory::Found)), Continuity::Continues);
         assert_eq!(classify(&image(0, 30), &image(1, 5), &unproven), Continuity::Replaced);
         assert_eq!(overtaken(&Evidence { accepts_rollback: true, ..unproven }), Continuity::Accepted);
+    }
+
+    #[test]
+    fn setting_for_rollbacks_accepts_no_other_cluster() {
+        let accepting = Evidence { accepts_rollback: true, ..with(MISSING) };
+        for (generation, revision) in [(0, 20), (0, 40), (1, 40)] {
+            let other = ClusterImage { cluster_id: "other".into(), ..image(generation, revision) };
+            let mismatch = MetadataError::ClusterIdMismatch { expected: "c".into(), found: "other".into() };
+
+            assert_eq!(classify(&image(0, 30), &other, &accepting), Continuity::Refused(mismatch));
+            assert!(is_in_doubt(&image(0, 30), &other));
+        }
     }
 
     #[test]

@@ -150,8 +150,10 @@ impl Registrar {
                 || self.options.intact_incarnations.contains(&incarnation)
         };
         // After an accepted rollback etcd may hold an older registration than the disks.
+        let is_rolled_back = self.options.accept_rollback
+            && last.is_none_or(|last| last.mod_revision <= self.last_run.highest_revision);
         let last = last.and_then(|last| last.decode::<BrokerLastValue>().ok());
-        !self.options.accept_rollback && !last.is_some_and(|last| known(last.value.incarnation))
+        !is_rolled_back && !last.is_some_and(|last| known(last.value.incarnation))
     }
 
     /// Checks that this etcd belongs to the broker's cluster and was not rolled back (rule E13). Returns the

@@ -62,6 +62,10 @@ impl ImageWatcher {
                 self.context.session.set_after_restore();
                 self.hold_safer_values(known, fresh).await
             }
+            Continuity::Refused(error) if error.is_empty_etcd() && self.options.accept_rollback => {
+                self.create_cluster_again();
+                Err(error)
+            }
             Continuity::Refused(error) => {
                 let may_be_right = fresh.cluster_id == known.cluster_id
                     && matches!(error, MetadataError::ClusterIdMismatch { .. });
@@ -74,6 +78,17 @@ impl ImageWatcher {
                 self.suspect(&error).await;
                 Err(error)
             }
+        }
+    }
+
+    /// Makes the session register again, which creates this broker's cluster in an empty etcd. Until then the
+    /// image stays as it is: without its cluster id, the broker would follow any cluster that appears there.
+    fn create_cluster_again(&mut self) {
+        let session = &self.context.session;
+        self.suspicions = 0;
+        session.lose(session.epoch());
+        if session.is_refused() {
+            session.accept();
         }
     }
 
@@ -102,7 +117,8 @@ impl ImageWatcher {
         lead.zip(self.raft_lead.max(stored)).is_some_and(|(now, then)| now.is_after_restore(then))
     }
 
-    /// Asks etcd for signs of a restore that the image lacks. Returns its revision if there is none.
+    /// Asks etcd for signs that it has another cluster, or of a restore that the image lacks. Returns its
+    /// revision if there is none.
     pub(super) async fn revision_unless_restored(&self) -> Result<Option<i64>, CallError> {
         let read = self.context.connector.read(self.context.keys.bytes(&Key::Cluster));
         let seen = self.state_file.state();
@@ -112,8 +128,12 @@ impl ImageWatcher {
 
         let cluster =
             stored.and_then(|stored| stored.decode::<ClusterValue>().ok()).map(|record| record.value);
-        let restore = self.context.cell.image().position().restore();
-        let is_restored = cluster.as_ref().is_some_and(|cluster| cluster.position(0).restore() != restore)
+        let image = self.context.cell.image();
+        let is_replaced = |cluster: &ClusterValue| {
+            *cluster.cluster_id != *image.cluster_id
+                || cluster.position(0).restore() != image.position().restore()
+        };
+        let is_restored = cluster.as_ref().is_some_and(is_replaced)
             || matches!(last_write, InHistory::Missing { .. })
             || self.is_restored(lead, cluster.and_then(|cluster| cluster.raft_lead));
         Ok((!is_restored).then_some(revision))

@@ -10,11 +10,12 @@ use ketcd::metadata::features::{Direction, KETCD_VERSION, Update};
 use ketcd::metadata::{Metadata, MetadataError, MetadataOptions};
 use tempfile::TempDir;
 
-use crate::metadata_broker::server::{Broker, new_topic, options};
+use crate::metadata_broker::server::{Broker, default_limits, new_topic, options};
 
 crate::on_every_server!(
     another_cluster_is_refused,
     wiped_etcd_is_refused_until_accepted,
+    disks_that_missed_a_registration_are_noticed_although_rollbacks_are_accepted,
     etcd_with_older_revision_is_refused_until_accepted,
     etcd_with_older_leader_epoch_is_refused_at_any_revision,
     start_that_waits_for_an_operator_adds_only_its_lease_to_the_raft_log,
@@ -24,8 +25,13 @@ crate::on_every_server!(
 );
 
 mod real {
-    use super::connects_to_server_with_authentication;
-    crate::on_real_servers!(connects_to_server_with_authentication);
+    use super::{
+        connects_to_server_with_authentication, running_broker_accepts_an_empty_etcd_and_no_other_cluster,
+    };
+    crate::on_real_servers!(
+        connects_to_server_with_authentication,
+        running_broker_accepts_an_empty_etcd_and_no_other_cluster
+    );
 }
 
 async fn refusal(options: MetadataOptions) -> MetadataError {
@@ -38,11 +44,10 @@ async fn another_cluster_is_refused(server: &mut Server) {
     let state = directory();
     let mut other = options(&server.endpoint(), Some(2), state.path());
     other.known_cluster_id = Some("another".into());
-    let expected = "another".to_owned();
-    assert_eq!(
-        refusal(other.clone()).await,
-        MetadataError::ClusterIdMismatch { expected, found: found.clone() }
-    );
+    let mismatch = MetadataError::ClusterIdMismatch { expected: "another".to_owned(), found: found.clone() };
+    for accept_rollback in [false, true] {
+        assert_eq!(refusal(MetadataOptions { accept_rollback, ..other.clone() }).await, mismatch);
+    }
     other.known_cluster_id = Some(found);
     Metadata::connect(other).await.unwrap();
 }
@@ -57,6 +62,53 @@ async fn wiped_etcd_is_refused_until_accepted(server: &mut Server) {
     known.accept_rollback = true;
     let metadata = Metadata::connect(known).await.unwrap();
     assert_eq!(&*metadata.image().cluster_id, "AAAAAAAAAAAAAAAAAAAAAQ");
+}
+
+async fn running_broker_accepts_an_empty_etcd_and_no_other_cluster(server: &mut Server) {
+    let Server::Real(etcd) = server else { unreachable!() };
+    let volumes = directory();
+    let [foreign, own] = ["foreign", "own"].map(|name| volumes.path().join(name));
+    let other = Broker::start(&etcd.endpoint(), 2).await;
+    other.metadata.close().await;
+    etcd.save_volume(&foreign);
+    etcd.restart_empty().await;
+
+    let broker = Broker::start_with(&etcd.endpoint(), 1, |options| {
+        default_limits(options);
+        options.accept_rollback = true;
+    })
+    .await;
+    broker.create_topic("t").await;
+    let cluster_id = broker.metadata.image().cluster_id.clone();
+    etcd.save_volume(&own);
+
+    let refuses = async || {
+        broker.until("the refusal", |metadata| metadata.session().is_refused).await;
+        let image = broker.metadata.image();
+        assert!(image.cluster_id == cluster_id && image.topic("t").is_some(), "{image:?}");
+    };
+    etcd.restore_volume(&foreign).await;
+    refuses().await;
+    etcd.restore_volume(&own).await;
+    broker.until("a session in its own etcd", |metadata| !metadata.is_fenced()).await;
+
+    etcd.restore_volume(&foreign).await;
+    refuses().await;
+    etcd.restart_empty().await;
+    broker.sees("the empty etcd", |image| image.topic("t").is_none()).await;
+    assert_eq!(broker.metadata.image().cluster_id, cluster_id);
+    broker.create_topic("u").await;
+}
+
+async fn disks_that_missed_a_registration_are_noticed_although_rollbacks_are_accepted(server: &mut Server) {
+    let original = Broker::start(&server.endpoint(), 1).await;
+    original.metadata.close().await;
+    Broker::start(&server.endpoint(), 1).await.metadata.close().await;
+
+    let again = options(&server.endpoint(), Some(1), original.state.path());
+    let again = MetadataOptions { data_may_be_lost: false, accept_rollback: true, ..again };
+    let metadata = Metadata::connect(again).await.unwrap();
+    assert_eq!(metadata.image().intact.values().next(), Some(&metadata.broker_epoch()));
 }
 
 /// Changes the state file as if the broker had seen this revision. Returns what the file had.
