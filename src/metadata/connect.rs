@@ -14,6 +14,7 @@ use super::changes::audit;
 use super::changes::producer_ids::ProducerIds;
 use super::context::EtcdContext;
 use super::error::MetadataError;
+use super::etcd::certificates::{self, EtcdCertificates};
 use super::etcd::client::Connector;
 use super::etcd::maintenance::{self, EtcdDatabase};
 use super::etcd::members::Members;
@@ -46,6 +47,7 @@ impl Metadata {
                 clock: options.clock.clone(),
             };
             let maintenance_options = options.maintenance;
+            let connection = options.connection.clone();
             let members = Members::of(&context.connector);
             // Without a limit for etcd there is none for the first image either.
             let image_timeout = options.start_timeout.max(FIRST_IMAGE_TIMEOUT);
@@ -91,6 +93,8 @@ impl Metadata {
                 &runtime,
                 maintenance::run(context.clone(), members, maintenance_options, found, feed_closing),
             );
+            let (found, certificates) = watch::channel(EtcdCertificates::default());
+            task::spawn_on(&runtime, certificates::run(connection, maintenance_options.interval, found));
             let probed = context.clone();
             task::spawn_on(&runtime, async move {
                 probe::run(&probed.connector, &probed.keys, &probed.session).await
@@ -99,6 +103,7 @@ impl Metadata {
                 context,
                 producer_ids: Arc::new(ProducerIds::new(state_file)),
                 database,
+                certificates,
                 audit,
                 runtime,
                 audit_writer,

@@ -16,6 +16,7 @@ use super::changes::producer_ids::ProducerIds;
 use super::changes::{CurrentState, Decision, audit};
 use super::context::{EtcdContext, MetadataCounters};
 use super::error::MetadataError;
+use super::etcd::certificates::EtcdCertificates;
 use super::etcd::maintenance::EtcdDatabase;
 use super::image::ClusterImage;
 use super::keys::{AuditValue, Key, Record};
@@ -33,6 +34,7 @@ pub(super) struct Inner {
     pub context: EtcdContext,
     pub producer_ids: Arc<ProducerIds>,
     pub database: watch::Receiver<EtcdDatabase>,
+    pub certificates: watch::Receiver<EtcdCertificates>,
     pub audit: mpsc::Sender<Record<AuditValue>>,
     /// The metadata thread's runtime, where changes run.
     pub runtime: Handle,
@@ -148,6 +150,11 @@ impl Metadata {
     /// State of etcd's database, at most 30 s old.
     pub fn etcd_database(&self) -> EtcdDatabase {
         self.0.database.borrow().clone()
+    }
+
+    /// The certificates that a new connection to etcd would use. They are checked every 30 s.
+    pub fn etcd_certificates(&self) -> EtcdCertificates {
+        self.0.certificates.borrow().clone()
     }
 
     /// Counters for metrics.

@@ -127,6 +127,7 @@ pub use changes::producer_ids::next_block as next_producer_ids;
 pub use changes::topics::{DeletionStep, NewTopic};
 pub use context::MetadataCounters;
 pub use error::{MetadataError, RESTORE_HINT, Remedy};
+pub use etcd::certificates::EtcdCertificates;
 pub use etcd::maintenance::EtcdDatabase;
 pub use etcd::start_wait::WaitReason;
 pub use handle::Metadata;

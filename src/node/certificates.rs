@@ -1,8 +1,8 @@
 //! Watches the certificates of a running broker: reads changed files again, and reports those that expire or
-//! do not work.
+//! do not work. The certificates of its connections to etcd are reported too.
 
 use std::cell::LazyCell;
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
@@ -12,6 +12,7 @@ use ketcd_base::types::{Clock, Millis, task};
 use ketcd_broker::context::BrokerContext;
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_config::BrokerConfig;
+use ketcd_metadata::EtcdCertificates;
 use ketcd_metadata::image::Endpoint;
 use ketcd_security::tls::{Summary, TlsError, handshake};
 use rustls::ClientConfig;
@@ -26,9 +27,16 @@ const DAYS_WARNED: f64 = 14.0;
 
 const ADMIN_PORT: &str = "admin port";
 const TO_BROKERS: &str = "connections to other brokers";
+const TO_ETCD: &str = "connections to etcd";
 
-/// A certificate, and what uses it: `listener SSL`, [`ADMIN_PORT`] or [`TO_BROKERS`].
-type InUse = (String, Summary);
+/// A certificate that this broker needs.
+struct InUse {
+    /// What uses it, such as `listener SSL` or [`ADMIN_PORT`].
+    user: String,
+    certificate: Summary,
+    /// The files that an operator replaces to renew it.
+    files: &'static str,
+}
 
 /// Why a broker cannot connect to itself on the listener between brokers.
 struct Unreachable {
@@ -56,7 +64,8 @@ impl Security {
         let admin = self.admin_tls.iter().map(|tls| (ADMIN_PORT.to_owned(), tls.certificate()));
         let client = self.to_brokers.tls().map(|tls| (TO_BROKERS.to_owned(), tls.certificate()));
         let all = listeners.chain(admin).chain(client);
-        all.filter_map(|(user, certificate)| Some((user, certificate?))).collect()
+        let files = "ssl.keystore.location";
+        all.filter_map(|(user, certificate)| Some(InUse { user, certificate: certificate?, files })).collect()
     }
 
     /// Reads the files of each user of certificates again, whatever happens to the others. Returns the
@@ -128,8 +137,8 @@ pub fn follow(
 ) -> impl Future<Output = ()> {
     let metrics = on_scrape({
         let security = Arc::clone(&security);
-        let clock = cx.clock.clone();
-        move |scrape| write_metrics(scrape, &security.certificates(), clock.now_ms())
+        let cx = Arc::clone(&cx);
+        move |scrape| write_metrics(scrape, &all_in_use(&security, &cx), cx.clock.now_ms())
     });
     report_state(&security, &cx);
     async move {
@@ -149,6 +158,22 @@ pub fn follow(
     }
 }
 
+/// The certificates of the broker itself, and those of its connections to etcd.
+fn all_in_use(security: &Security, cx: &BrokerContext) -> Vec<InUse> {
+    let EtcdCertificates { members, client } = cx.metadata.etcd_certificates();
+    let members = members.into_iter().map(|(endpoint, certificate)| InUse {
+        user: format!("etcd at {endpoint}"),
+        certificate,
+        files: "the cert-file of etcd's member (or etcd.tls.ca, if the certificate is the CA)",
+    });
+    let client = client.map(|certificate| InUse {
+        user: TO_ETCD.to_owned(),
+        certificate,
+        files: "etcd.tls.cert (or etcd.tls.ca, if the certificate is the CA)",
+    });
+    security.certificates().into_iter().chain(members).chain(client).collect()
+}
+
 /// Where other brokers connect to this one.
 fn own_endpoint(cx: &BrokerContext) -> Option<Endpoint> {
     let listener = cx.inter_broker_listener();
@@ -156,17 +181,16 @@ fn own_endpoint(cx: &BrokerContext) -> Option<Endpoint> {
 }
 
 fn write_metrics(scrape: &mut Scrape<'_>, in_use: &[InUse], now_ms: Millis) {
-    let samples = in_use
-        .iter()
-        .map(|(user, certificate)| ([("used_by", user.as_str())], certificate.days_left(now_ms)));
+    let samples =
+        in_use.iter().map(|one| ([("used_by", one.user.as_str())], one.certificate.days_left(now_ms)));
     report! { scrape =>
-        /// Days until a certificate of this broker expires; negative afterwards
+        /// Days until a certificate of this broker or of etcd expires; negative afterwards
         gauge ketcd_certificate_days_left each samples;
     }
 }
 
 fn report_state(security: &Security, cx: &BrokerContext) {
-    let in_use = security.certificates();
+    let in_use = all_in_use(security, cx);
     let now_ms = cx.clock.now_ms();
     cx.health.set(ProblemKind::CertificateInvalid, invalid(&in_use, now_ms));
     cx.health.set(ProblemKind::CertificateExpires, expiring(&in_use, now_ms));
@@ -183,36 +207,45 @@ fn report_state(security: &Security, cx: &BrokerContext) {
 }
 
 fn invalid(in_use: &[InUse], now_ms: Millis) -> Option<Problem> {
-    let facts = distinct_facts(in_use.iter().filter_map(|(user, certificate)| {
-        let why = certificate.why_invalid(now_ms)?;
-        Some((user.clone(), format!("the certificate of {} {why}", certificate.subject)))
-    }))?;
+    let (facts, files) = facts_and_files(in_use, |certificate| certificate.why_invalid(now_ms))?;
 
     let problem = Message {
         fact: &facts.join("; "),
         consequence: "new connections fail",
-        repair: "put a valid certificate in ssl.keystore.location",
+        repair: &format!("put a valid certificate in {files}"),
     }
     .of(ProblemKind::CertificateInvalid, facts.len());
     Some(problem)
 }
 
 fn expiring(in_use: &[InUse], now_ms: Millis) -> Option<Problem> {
-    let facts = distinct_facts(in_use.iter().filter_map(|(user, certificate)| {
+    let (facts, files) = facts_and_files(in_use, |certificate| {
         let days = Some(certificate.days_left(now_ms)).filter(|days| (0.0..DAYS_WARNED).contains(days))?;
-        let subject = &certificate.subject;
-        let expiry = certificate.expiry();
         let time = if days < 1.0 { "1 day".to_owned() } else { format!("{:.0} days", days.floor() + 1.0) };
-        Some((user.clone(), format!("the certificate of {subject} expires in less than {time}, at {expiry}")))
-    }))?;
+        Some(format!("expires in less than {time}, at {}", certificate.expiry()))
+    })?;
 
     let problem = Message {
         fact: &facts.join("; "),
         consequence: "new connections fail from then on",
-        repair: "renew ssl.keystore.location. The broker reads a changed file without a restart",
+        repair: &format!("renew {files}. The broker reads a changed file without a restart"),
     }
     .of(ProblemKind::CertificateExpires, facts.len());
     Some(problem)
+}
+
+/// Describes the certificates that have a `fault`, which is the end of a sentence about a certificate. Also
+/// names the files of these certificates. `None` if no certificate has the fault.
+fn facts_and_files(
+    in_use: &[InUse],
+    fault: impl Fn(&Summary) -> Option<String>,
+) -> Option<(Vec<String>, String)> {
+    let faulty: Vec<_> = in_use.iter().filter_map(|one| Some((one, fault(&one.certificate)?))).collect();
+    let facts = distinct_facts(faulty.iter().map(|(one, fault)| {
+        (one.user.clone(), format!("the certificate of {} {fault}", one.certificate.subject))
+    }))?;
+    let files: BTreeSet<_> = faulty.iter().map(|(one, _)| one.files).collect();
+    Some((facts, Vec::from_iter(files).join(" and ")))
 }
 
 fn not_reloaded(errors: Vec<(String, TlsError)>) -> Option<Problem> {

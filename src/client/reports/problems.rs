@@ -150,7 +150,7 @@ enumeration! {
         ReplicasNotReplaced => "replicas_not_replaced",
         /// An address that this broker advertises to clients refuses connections.
         AddressRefused => "address_refused",
-        /// A certificate of this broker has expired, or is not valid yet.
+        /// A certificate of this broker or of etcd has expired, or is not valid yet.
         CertificateInvalid => "certificate_invalid",
         /// The broker's certificate or trust store does not work for the inter-broker listener, so brokers
         /// cannot replicate.
@@ -210,7 +210,7 @@ enumeration! {
         /// The broker's settings name an authorizer or a token validator that is not Kafka's own. ketcd
         /// cannot run that Java class, so its rules do not apply.
         PlugInIgnored => "plug_in_ignored",
-        /// A certificate of this broker expires soon.
+        /// A certificate of this broker or of etcd expires in less than 14 days.
         CertificateExpires => "certificate_expires",
         /// The files of a certificate have changed, but the broker cannot use them, and keeps the old
         /// certificate.

@@ -77,7 +77,8 @@ pub(super) async fn responds(channel: Channel, token: Option<HeaderValue>) -> Re
     }
 }
 
-fn url(endpoint: &str, has_tls: bool) -> String {
+/// The endpoint with its scheme.
+pub(super) fn url(endpoint: &str, has_tls: bool) -> String {
     if endpoint.starts_with("http://") || endpoint.starts_with("https://") {
         endpoint.to_owned()
     } else {

@@ -1,6 +1,7 @@
 //! The connection to etcd, and the maintenance of etcd itself.
 
 pub(super) mod call_error;
+pub(super) mod certificates;
 mod channel;
 pub(super) mod client;
 mod enable_auth;

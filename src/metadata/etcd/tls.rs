@@ -12,13 +12,15 @@ use crate::options::TlsOptions;
 /// Largest PEM file that is read.
 const PEM_BYTES_MAX: u64 = 1 << 20;
 
+/// Reads a PEM file.
+pub(super) fn pem(path: &Path) -> Result<String, Error> {
+    sys::files::read::small(path, PEM_BYTES_MAX)
+        .and_then(|bytes| Ok(text_file::decode_or_latin_1(bytes)?))
+        .map_err(|error| Error::InvalidArgs(format!("cannot read {}: {error}", path.display())))
+}
+
 /// Reads the files of `tls`.
 pub(crate) fn read(tls: &TlsOptions) -> Result<etcd_client::TlsOptions, Error> {
-    let pem = |path: &Path| {
-        sys::files::read::small(path, PEM_BYTES_MAX)
-            .and_then(|bytes| Ok(text_file::decode_or_latin_1(bytes)?))
-            .map_err(|error| Error::InvalidArgs(format!("cannot read {}: {error}", path.display())))
-    };
     let mut settings = etcd_client::TlsOptions::new();
     if let Some(ca) = &tls.ca {
         let text = pem(ca)?;

@@ -2,6 +2,7 @@
 //!
 //! - `store`: certificates and keys in PEM, PKCS12 and JKS format
 //! - `identity`: the own certificate and its key; `certificate` and `algorithms` read what a certificate says
+//! - `chain`: which certificate of a chain expires first
 //! - `verifier`: checks the certificate of the other side; `normalized` lets it accept those that Java
 //!   accepts
 //! - `config`: the settings of rustls; `reload` replaces them when files change
@@ -9,6 +10,7 @@
 
 mod algorithms;
 mod certificate;
+mod chain;
 mod config;
 mod error;
 pub mod handshake;
@@ -21,6 +23,7 @@ mod verifier;
 use std::path::PathBuf;
 
 pub use certificate::Summary;
+pub use chain::Chain;
 pub use error::TlsError;
 pub use reload::Tls;
 pub use store::check_authorities;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use harness::certificates::Authority;
 use harness::client::now_ms;
-use harness::etcd::Release;
+use harness::etcd::{Options, Release};
 use harness::program::{CommandOutput, run};
 use harness::{Broker, Etcd, Ports, directory, eventually_blocking};
 use rcgen::{ExtendedKeyUsagePurpose, date_time_ymd};
@@ -209,4 +209,35 @@ fn certificate_of_another_authority_is_used_between_brokers_only_when_that_is_tr
     eventually_blocking("the warning ends", || health(&broker)["warnings"] == serde_json::json!([]));
     let client = [("truststore", &trust), ("keystore", &own)];
     list_topics(&ssl, &client.map(|(store, path)| format!("ssl.{store}.location={}", path.display()))).ok();
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn health_warns_before_the_certificates_for_etcd_expire() {
+    let data = directory();
+    let authority = Authority::new(data.path(), "ca");
+    let now = date_time_ymd(1970, 1, 1) + Duration::from_millis(now_ms().try_into().unwrap());
+    let with_days = |name, days: u32| authority.identity_with(name, |new| new.not_after = now + DAY * days);
+    let [member, client] = [with_days("member", 3), with_days("client", 13)];
+    let arguments = ["cert-file", "key-file"].map(|flag| format!("--{flag}={}", member.display())).to_vec();
+    let Some(etcd) = or_skip(Etcd::start_with(Options { arguments, tls: true, ..Options::default() }).await)
+    else {
+        return;
+    };
+
+    let mut broker = Broker::on_etcd(&data.path().join("log"), &etcd.endpoint(), &[]);
+    broker.add_settings(&[
+        format!("etcd.tls.ca={}", data.path().join("ca.pem").display()),
+        format!("etcd.tls.cert={}", client.with_extension("crt").display()),
+        format!("etcd.tls.key={}", client.with_extension("key").display()),
+    ]);
+    broker.start();
+
+    let (report, text) = reported(&broker, "broker_warnings", "certificate_expires");
+    assert_eq!(report["healthy"], true, "{report}");
+    let parts =
+        ["CN=member expires in less than 3 days", "CN=client expires in less than 13 days", "etcd.tls.cert"];
+    assert!(parts.iter().all(|part| text.contains(part)) && text.contains(&etcd.endpoint()), "{text}");
+    let days =
+        broker.metric(&format!("ketcd_certificate_days_left{{used_by=\"etcd at {}\"}}", etcd.endpoint()));
+    assert!((2.0..3.0).contains(&days), "{days}");
 }

@@ -146,7 +146,7 @@ spec:
             summary: "{{ $labels.pod }} has a problem that needs an operator: {{ $labels.kind }}"
             description: "`ketcd cluster health` says what is wrong and what to do."
         - alert: KetcdCertificateExpires
-          # A broker's certificate expires in less than 14 days.
+          # A certificate of a broker or of etcd expires in less than 14 days.
           expr: min by (namespace, job, pod) (ketcd_certificate_days_left) < 14
           for: 5m
           labels:

@@ -9,6 +9,7 @@ mod pkcs12;
 use std::path::{Path, PathBuf};
 
 use ketcd_base::sys;
+pub(super) use pem::certificates_in;
 pub use pem::check_authorities;
 use rustls::pki_types::{CertificateDer, CertificateRevocationListDer, PrivateKeyDer};
 use zeroize::Zeroizing;

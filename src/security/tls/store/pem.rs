@@ -51,9 +51,14 @@ fn malformed(what: &'static str, error: pem::Error) -> TlsError {
     }
 }
 
+/// The certificates of a text, which may also have keys.
+pub fn certificates_in(text: &str) -> Result<Vec<CertificateDer<'static>>, TlsError> {
+    certificates(&Sections::of(text).plain)
+}
+
 /// Checks a file of CAs for a library that would fail only when it connects, and without naming the file.
 pub fn check_authorities(text: &str) -> Result<(), TlsError> {
-    if certificates(&Sections::of(text).plain)?.is_empty() {
+    if certificates_in(text)?.is_empty() {
         return Err(TlsError::Missing("certificate"));
     }
     Ok(())

@@ -4,11 +4,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use harness::certificates::Authority;
-use harness::etcd::Options;
+use harness::etcd::{Host, Options};
 use harness::{Etcd, block_on, directory, eventually, skip};
 use ketcd::metadata::{ConnectionOptions, Metadata, MetadataError, TlsOptions};
+use rcgen::date_time_ymd;
 
-use crate::metadata_broker::server::{default_limits, new_topic, options};
+use crate::metadata_broker::server::{Broker, default_limits, new_topic, options};
 
 /// Creates a certificate authority, and a certificate signed by it for servers and clients.
 fn certificates(folder: &Path) {
@@ -68,5 +69,68 @@ fn connects_to_server_that_requires_client_certificates_also_after_their_renewal
             eprintln!("{refused}");
             assert!(matches!(refused, MetadataError::Unreachable { .. }), "{refused:?}");
         }
+    });
+}
+
+/// The year in which the certificate of the client expires, and those of the members.
+fn expiries(metadata: &Metadata) -> (Option<String>, Vec<String>) {
+    let certificates = metadata.etcd_certificates();
+    let year = |certificate: ketcd::security::tls::Summary| certificate.expiry()[..4].to_owned();
+    let mut members: Vec<_> = certificates.members.into_values().map(year).collect();
+    members.sort();
+    (certificates.client.map(year), members)
+}
+
+#[test]
+fn certificates_of_all_members_and_of_the_client_are_followed_through_renewals() {
+    let folder = directory();
+    let file = |name: &str| folder.path().join(name);
+    let authority = Authority::new(folder.path(), "ca");
+    let issue = |name, year| authority.identity_with(name, |new| new.not_after = date_time_ymd(year, 6, 1));
+    let [first, last, client] =
+        [("first", 2101), ("last", 2102), ("client", 2103)].map(|it| issue(it.0, it.1));
+    let files = |path: &Path| ["cert-file", "key-file"].map(|flag| format!("--{flag}={}", path.display()));
+
+    block_on(async {
+        let mut arguments = files(&first).to_vec();
+        arguments.push(format!("--trusted-ca-file={}", file("ca.pem").display()));
+        let options = Options { hosts: vec![Host::default(); 3], arguments, tls: true, ..Options::default() };
+        let mut etcd = match Etcd::start_with(options).await {
+            Ok(etcd) => etcd,
+            Err(why) => return skip(&why),
+        };
+        etcd.member(2).arguments.extend(files(&last));
+        etcd.restart().await;
+
+        let broker = Broker::start_with("", 1, |options| {
+            let identity = Some((client.with_extension("crt"), client.with_extension("key")));
+            options.connection.tls =
+                Some(TlsOptions { ca: Some(file("ca.pem")), identity, server_name: None });
+            options.connection.endpoints = etcd.endpoint().split(',').map(str::to_owned).collect();
+            options.maintenance.interval = Duration::from_millis(200);
+        })
+        .await;
+        let until_years_are = async |client: &str, members: &[&str]| {
+            eventually("the years of the certificates", async || {
+                let found = expiries(&broker.metadata);
+                (found.0.as_deref() == Some(client) && found.1 == members)
+                    .then_some(())
+                    .ok_or(format!("{found:?}"))
+            })
+            .await;
+        };
+        until_years_are("2103", &["2101", "2101", "2102"]).await;
+
+        issue("last", 2104);
+        issue("client", 2105);
+        until_years_are("2105", &["2101", "2101", "2104"]).await;
+
+        etcd.member(2).kill();
+        until_years_are("2105", &["2101", "2101"]).await;
+
+        // The members now refuse the handshake or the broker, and the report must not end.
+        issue("first", 2001);
+        issue("client", 2002);
+        until_years_are("2002", &["2101", "2101"]).await;
     });
 }
