@@ -208,6 +208,9 @@ impl Reconciler {
         }
         work.extend(self.remover.next(image));
         if image.is_registered(me) {
+            // ORDER: an election that compares logs waits for `applied_registration`, and replaces the
+            // entries that this looks for.
+            self.broker.replicas.note_registration(image, me);
             self.cx.applied_registration.store(me.epoch.get(), Ordering::Release);
         }
         self.cx.applied.send_replace(image.revision);

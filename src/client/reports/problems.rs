@@ -140,6 +140,9 @@ enumeration! {
         /// The whole log of a partition is missing on all of its replicas, so an unknown number of records is
         /// lost.
         LostLogs => "lost_logs",
+        /// A broker with this id has run on other log directories, as the only in-sync replica of partitions.
+        /// The records that it has accepted are missing.
+        RecordsOnOtherDisks => "records_on_other_disks",
         /// This broker was asked to stop, but keeps running because some partitions would have too few
         /// in-sync replicas without it.
         Draining => "draining",

@@ -14,6 +14,7 @@ impl ProblemKind {
             }
             Self::DamagedRecords | Self::DamagedLogs => "docs/failures.md#records-are-corrupt",
             Self::LostRecords | Self::LostLogs => "docs/failures.md#records-are-lost",
+            Self::RecordsOnOtherDisks => "docs/failures.md#two-brokers-have-one-id",
             Self::RecordsSetAside => "docs/failures.md#records-that-the-new-leader-lacks",
             Self::NotCompacted => "docs/failures.md#a-topic-is-not-compacted",
             Self::MirrorStopped => "docs/failures.md#a-mirror-has-stopped",

@@ -2,6 +2,7 @@
 //! holds the id.
 
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ketcd_base::types::ids::encode_uuid;
@@ -113,6 +114,7 @@ impl Registrar {
                              replicas catch up again"
                         );
                     }
+                    self.session.previous_epoch.store(last, Ordering::Release);
                     let deadline = deadline_of(sent, granted);
                     let epoch = BrokerEpoch(revision);
                     info!(broker = %id, broker_epoch = %epoch, ttl_s = granted.as_secs(), "registered");

@@ -2,8 +2,9 @@
 
 use std::path::Path;
 
+use harness::client::Producer;
 use harness::etcd::Release;
-use harness::{Broker, Etcd, client, directory};
+use harness::{Broker, Etcd, client, directory, eventually};
 
 use crate::process::or_skip;
 use crate::process::outage_start::AWAITED_LEASE;
@@ -61,4 +62,86 @@ async fn automatic_node_id_is_kept_and_refused_to_a_copy_of_the_disk() {
     let bootstrap = [first.bootstrap()];
     client::until(&bootstrap, "none", "one broker is left", |view| view.brokers.len() == 1).await;
     first.run(&["cluster"]).ok();
+}
+
+async fn until_health(broker: &Broker, code: i32, text: &str) {
+    eventually(&format!("health exits with {code} and says {text:?}"), async || {
+        let health = broker.run(&["cluster", "health"]);
+        (health.code == code && health.stdout.contains(text)).then_some(()).ok_or(health.stdout)
+    })
+    .await;
+}
+
+/// The original broker is stopped meanwhile, or it is frozen and registers again by itself.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_that_a_second_broker_with_the_same_id_has_accepted_are_reported_until_they_are_given_up() {
+    for is_frozen in [false, true] {
+        let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
+        let place = directory();
+        let on = |name| Broker::on_etcd(&place.path().join(name), &etcd.endpoint(), &["node.id=1"]);
+        let mut original = on("original").started();
+        client::create_topic(&original.bootstrap(), "t", 1, &[]).await;
+        Producer::new(&original.bootstrap(), "t", 0, 100).await.send(3).await;
+        if is_frozen {
+            original.freeze();
+            etcd.revoke_lease_of("/ketcd/ketcd/brokers/live/1").await;
+        } else {
+            assert!(original.stop().success());
+        }
+
+        let mut second = on("second").started();
+        client::create_topic(&second.bootstrap(), "u", 1, &[]).await;
+        for topic in ["t", "u"] {
+            Producer::new(&second.bootstrap(), topic, 0, 100).await.send(2).await;
+        }
+        assert!(second.stop().success());
+
+        let report = "as the only in-sync replica of 2 partitions";
+        if is_frozen {
+            original.thaw();
+            until_health(&original, 1, report).await;
+            assert!(original.stop().success());
+        }
+        original.start();
+        assert_eq!(client::read_all(&original.bootstrap(), "t", 0, 0).await.len(), 3);
+        original.stop();
+        original.start();
+        until_health(&original, 1, report).await;
+
+        original.run(&["cluster", "accept-loss", "--yes"]).ok();
+        original.stop();
+        original.start();
+        until_health(&original, 0, "").await;
+    }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn records_of_a_second_broker_are_reported_only_if_no_other_replica_was_in_sync() {
+    for was_alone in [false, true] {
+        let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
+        let place = directory();
+        let on = |name, id| Broker::on_etcd(&place.path().join(name), &etcd.endpoint(), &[id]).started();
+        let mut original = on("original", "node.id=1");
+        let mut other = on("other", "node.id=2");
+        let topic = client::new_topic("t", 1, 2, &[("min.insync.replicas", "1")]);
+        client::create_on(&[other.bootstrap(), original.bootstrap()], topic).await;
+        assert!(original.stop().success());
+
+        let mut second = on("second", "node.id=1");
+        client::until_in_sync(&[second.bootstrap(), other.bootstrap()], "t").await;
+        if was_alone {
+            assert!(other.stop().success());
+        }
+        let leader = client::elected(&[second.bootstrap()], "t", 0).await;
+        Producer::new(&leader, "t", 0, 100).await.send(2).await;
+        assert!(second.stop().success());
+
+        original.start();
+        if was_alone {
+            other.start();
+            until_health(&original, 1, "as the only in-sync replica of 1 partition (t-0)").await;
+        } else {
+            until_health(&original, 0, "").await;
+        }
+    }
 }

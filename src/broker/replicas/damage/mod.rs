@@ -12,6 +12,7 @@
 
 pub(super) mod checks;
 mod leading;
+mod other_disks;
 mod repair;
 pub(crate) mod reported;
 

@@ -3,8 +3,10 @@
 //!
 //! There are two kinds of damage. A *hole* is a damaged or missing range that is still in a log, and that a
 //! repair may fill. A *loss* is a range of offsets that a log has gone on without
-//! ([`ketcd_replication::Losses`]).
+//! ([`ketcd_replication::Losses`]). Records that are only on other disks ([`OtherDisks`]) are a loss whose
+//! offsets are unknown.
 
+use std::collections::BTreeSet;
 use std::ops::Range;
 use std::sync::Arc;
 
@@ -12,18 +14,24 @@ use ketcd_base::debug;
 use ketcd_base::types::{TopicPartition, task};
 use ketcd_client::reports::LostRange;
 use ketcd_log::Hole;
+use ketcd_metadata::image::{ClusterImage, ReplicaEntry};
 use ketcd_replication::{LossesSnapshot, Partition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
 use super::PACE;
+use super::other_disks::OtherDisks;
 use crate::context::partitions::PartitionId;
 use crate::replicas::Replicas;
+
+/// The range by which an operator accepts a loss whose offsets are unknown.
+const UNKNOWN_OFFSETS: Range<i64> = 0..0;
 
 #[derive(Default)]
 pub(in crate::replicas) struct Reported {
     /// The holes that the last run of the broker has stored, and that this run has not checked again yet.
     earlier_holes: Mutex<Vec<(PartitionId, Hole)>>,
+    other_disks: Mutex<OtherDisks>,
     /// The contents that were last read from or written to the file `ketcd-damage`.
     stored: tokio::sync::Mutex<Contents>,
 }
@@ -34,6 +42,8 @@ struct Contents {
     holes: Vec<(PartitionId, Hole)>,
     #[serde(flatten)]
     losses: LossesSnapshot,
+    #[serde(flatten)]
+    other_disks: OtherDisks,
 }
 
 impl Replicas {
@@ -50,25 +60,47 @@ impl Replicas {
             image.partition(topic, index).is_some_and(|state| state.replicas.contains(&self.cx.id()))
         });
         self.reported.earlier_holes.lock().clone_from(&earlier.holes);
+        self.reported.other_disks.lock().clone_from(&earlier.other_disks);
         *self.reported.stored.lock().await = earlier;
 
         self.note_logs_that_may_be_short(&image);
+        self.note_registration(&image, self.cx.replica_entry());
         self.store_reported().await;
+    }
+
+    /// Notes the partitions for which another broker with this id may have accepted records before the
+    /// registration `me`. Call this before `me` takes part in elections. Only the first call for a
+    /// registration visits partitions.
+    pub(crate) fn note_registration(&self, image: &ClusterImage, me: ReplicaEntry) {
+        let previous = self.cx.metadata.previous_broker_epoch();
+        self.reported.other_disks.lock().note_registration(image, me, previous);
+    }
+
+    /// Returns the partitions that may lack records which are on other disks. A partition that has a reported
+    /// loss is left out, because that loss already stands for these records.
+    pub fn on_other_disks(&self) -> Vec<TopicPartition> {
+        let image = self.cx.image();
+        let with_loss: BTreeSet<_> = self.losses.reported().into_iter().map(|(id, _)| id).collect();
+        let other_disks = self.reported.other_disks.lock();
+        other_disks.on_other_disks.difference(&with_loss).filter_map(|id| name_of(&image, *id)).collect()
     }
 
     /// Returns the lost offsets of the partitions that this broker has led without those records. A range
     /// stays in the list until an operator accepts the loss.
     pub fn losses(&self) -> Vec<(TopicPartition, Range<i64>)> {
         let image = self.cx.image();
-        let name = |(topic, index)| Some(TopicPartition::new(image.topic_by_id(topic)?.name.clone(), index));
-        self.losses.reported().into_iter().filter_map(|(id, offsets)| Some((name(id)?, offsets))).collect()
+        let losses = self.losses.reported().into_iter();
+        losses.filter_map(|(id, offsets)| Some((name_of(&image, id)?, offsets))).collect()
     }
 
     /// Removes the loss with exactly these offsets from the health report, because an operator has accepted
     /// it. Returns whether such a loss was reported.
     pub async fn accept_loss(&self, topic: &str, index: i32, offsets: &Range<i64>) -> bool {
         let Some(id) = self.cx.image().topic(topic).map(|topic| (topic.id, index)) else { return false };
-        let was_reported = self.losses.accept(id, offsets);
+        let mut was_reported = self.losses.accept(id, offsets);
+        if was_reported || *offsets == UNKNOWN_OFFSETS {
+            was_reported |= self.reported.other_disks.lock().on_other_disks.remove(&id);
+        }
         if was_reported {
             self.store_reported().await;
         }
@@ -93,6 +125,7 @@ impl Replicas {
 
         let mut ranges: Vec<_> =
             self.losses().into_iter().map(|(name, offsets)| range(&name, offsets, false)).collect();
+        ranges.extend(self.on_other_disks().iter().map(|name| range(name, UNKNOWN_OFFSETS, false)));
         for partition in self.with_holes().iter().filter(|partition| partition.check_leader(None).is_ok()) {
             // Holes that can only be given up together are reported as one range. A repair rewrites a whole
             // segment, and covers adjacent missing segments at once.
@@ -159,7 +192,8 @@ impl Replicas {
         // Let the other partitions of a request make their changes first, so that they share one write.
         tokio::task::yield_now().await;
         let mut stored = self.reported.stored.lock().await;
-        let contents = Contents { holes: self.holes_by_id(), losses: self.losses.snapshot() };
+        let other_disks = self.reported.other_disks.lock().clone();
+        let contents = Contents { holes: self.holes_by_id(), losses: self.losses.snapshot(), other_disks };
         if *stored == contents || self.cx.log_dirs.is_any_slow() {
             return;
         }
@@ -171,4 +205,8 @@ impl Replicas {
             failure => debug!(?failure, "the damage that health reports cannot be stored"),
         }
     }
+}
+
+fn name_of(image: &ClusterImage, (topic, index): PartitionId) -> Option<TopicPartition> {
+    Some(TopicPartition::new(image.topic_by_id(topic)?.name.clone(), index))
 }

@@ -17,6 +17,7 @@ mod replication;
 
 use std::sync::Arc;
 
+use ketcd_base::types::words::count_with_first;
 use ketcd_client::reports::{Message, Problem, ProblemKind, Severity};
 use ketcd_controller::kept_logs;
 use ketcd_replication::Partition;
@@ -33,6 +34,7 @@ impl Reports {
         problems.extend(disks::of_logs(&self.cx.log_dirs.failing()));
         problems.extend(self.of_replication());
         problems.extend(self.of_logs());
+        problems.extend(self.records_on_other_disks());
         problems.extend(self.drained());
         problems.extend(self.stopped_mirrors());
         problems.extend(self.share_groups.share_problems());
@@ -57,6 +59,24 @@ impl Reports {
         warnings.extend(self.compaction_behind());
         warnings.extend(self.cx.health.found(Severity::Warning));
         warnings
+    }
+
+    fn records_on_other_disks(&self) -> Option<Problem> {
+        let missing = self.replicas.on_other_disks();
+        let partitions = count_with_first(missing.len(), "partition", missing.first()?);
+
+        let problem = Message {
+            fact: &format!(
+                "a broker with this id has run on other log directories, as the only in-sync replica of \
+                 {partitions}. Either two brokers have one node.id, or these directories are from an older \
+                 snapshot"
+            ),
+            consequence: "any records that it has accepted are missing here",
+            repair: "keep the other directories, print their records with `ketcd log dump`, and produce them \
+                again. `ketcd cluster accept-loss` lists all partitions, and ends this report",
+        }
+        .of(ProblemKind::RecordsOnOtherDisks, missing.len());
+        Some(problem)
     }
 
     /// A drain outlasts a restart, so it is easy to forget.
