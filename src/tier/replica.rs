@@ -14,10 +14,12 @@ use super::fence::remote_segment_before;
 use super::leader::{Leadership, TierLeader};
 use super::remote_segment::RemoteSegmentMeta;
 use super::storage::RemoteStorage;
-use super::store::prefix_of;
+use super::store::{Bucket as _, prefix_of};
 
 /// How long a replica waits for a producer snapshot. Replication comes first.
 const SNAPSHOT_WITHIN: Duration = Duration::from_secs(10);
+/// The pause after a failed download of a producer snapshot.
+const PAUSE: Duration = Duration::from_millis(500);
 
 pub struct Tier {
     storage: Arc<RemoteStorage>,
@@ -80,7 +82,7 @@ impl Tier {
     /// while the store serves the others.
     async fn download_snapshot_in_time(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
         let store = &self.storage.store;
-        let mut download = pin!(self.download_snapshot(at));
+        let mut download = pin!(self.download_snapshot_with_retries(at));
         loop {
             let loads_before = store.finished_loads();
             match tokio::time::timeout(SNAPSHOT_WITHIN, &mut download).await {
@@ -91,10 +93,24 @@ impl Tier {
         }
     }
 
+    /// A call that fails does not show that the bucket lacks the snapshot.
+    async fn download_snapshot_with_retries(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
+        let until = self.storage.clock.elapsed() + SNAPSHOT_WITHIN;
+        loop {
+            match self.download_snapshot(at).await {
+                Err(TierError::Store(_)) if self.storage.clock.elapsed() + PAUSE < until => {
+                    tokio::time::sleep(PAUSE).await;
+                }
+                outcome => return outcome,
+            }
+        }
+    }
+
     async fn download_snapshot(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
         let store = &self.storage.store;
         let Some(remote_segment) = remote_segment_before(store, &self.prefix, at).await? else {
-            return Ok(None);
+            // A wrong bucket would lack everything.
+            return store.check().await.map(|()| None);
         };
         Ok(RemoteSegmentMeta::download(store, &remote_segment.meta_name(&self.prefix))
             .await?

@@ -1,10 +1,13 @@
 //! The operations that tiered storage needs from a log: reading the sizes and ages of segments, rolling on
 //! request, and saving and restoring the state of the producers.
 
+use std::io;
 use std::sync::Arc;
 
 use ketcd_base::types::{MaybeFuture, Millis, Offset};
-use ketcd_protocol::records::batch::BatchHeader;
+use ketcd_base::warn;
+use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
+use ketcd_protocol::records::marker::EndMarker;
 
 use super::Log;
 use super::read::ReadOptions;
@@ -12,8 +15,9 @@ use crate::background::io_threads::Work;
 use crate::error::{ReadError, Unusable};
 use crate::format::file_names::SegmentFile;
 use crate::format::offset;
-use crate::producers::snapshot;
+use crate::producers::{Producers, snapshot};
 use crate::segment::Segment;
+use crate::segment::scan::{Scan, ScanOptions, scan};
 
 /// Describes a segment, or the part of a segment from some offset on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -101,15 +105,62 @@ impl Log {
         self.submit_as(Work::Rewrite, |log, state| log.writer(state)?.roll(log, &log.config()))
     }
 
-    /// Returns the contents of the producer snapshot at `end`, which is the end of a segment. Returns `None`
-    /// if the file is missing, unreadable or damaged.
-    pub fn producer_snapshot_at(
-        self: &Arc<Self>,
-        end: Offset,
-    ) -> MaybeFuture<Result<Option<Vec<u8>>, ReadError>> {
+    /// Returns the state of the producers after the batches before `end`, as the contents of a snapshot. If
+    /// the log has no usable snapshot at `end`, the state is rebuilt from an earlier snapshot and the batches
+    /// after it.
+    pub fn producer_snapshot_at(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<Vec<u8>, ReadError>> {
         self.when_open(Work::LookUp, move |log| {
-            let file = log.log_dir().volume.read(&SegmentFile::Snapshot.path(&log.directory(), end.get()));
-            Ok(file.ok().flatten().filter(|file| snapshot::decode(file).is_some()))
+            let segments = log.segments().ok_or_else(|| log.why_closed())?;
+            let failed = |error| Unusable::Io(Arc::new(error));
+            let (from, mut producers) = log.newest_snapshot(&segments, end.get()).map_err(failed)?;
+
+            let later = segments.iter().filter(|it| (from..end.get()).contains(&it.base_offset()));
+            for segment in later.filter(|it| it.size_bytes() > 0) {
+                let scan = log.replay_before(segment, end.get(), &mut producers).map_err(failed)?;
+                if let Some(reason) = scan.stopped_by.filter(|_| scan.end.offset < end.get()) {
+                    let (segment, position) = (offset(segment.base_offset()), scan.end.position);
+                    return Err(ReadError::Damaged { segment, position, reason: reason.into() });
+                }
+            }
+            Ok(snapshot::encode(&producers, log.log_dir().clock.latest_ms()))
+        })
+    }
+
+    /// Returns the offset and the producers of the newest valid snapshot that is at `end`, or at the start of
+    /// an earlier segment. Without such a snapshot, it returns offset 0 and no producers, so that the whole
+    /// log is replayed.
+    ///
+    /// Fails if a snapshot cannot be read, and may know producers whose batches have left the log.
+    fn newest_snapshot(&self, segments: &[Arc<Segment>], end: i64) -> io::Result<(i64, Producers)> {
+        let bases = segments.iter().map(|segment| segment.base_offset()).filter(|base| *base < end);
+        let mut failure = None;
+        for at in bases.chain([end]).rev() {
+            if at == 0 {
+                return Ok(Default::default());
+            }
+            match self.location().read_derived(SegmentFile::Snapshot, at).map(|it| snapshot::decode(&it)) {
+                Ok(Some(producers)) => return Ok((at, producers)),
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(partition = %self.partition(), at, %error, "a producer snapshot cannot be read");
+                    failure = Some(error);
+                }
+            }
+        }
+        failure.map_or_else(|| Ok(Default::default()), Err)
+    }
+
+    /// Adds the batches of `segment` that begin before `end` to `producers`. Waits for the disk.
+    fn replay_before(&self, segment: &Segment, end: i64, producers: &mut Producers) -> io::Result<Scan> {
+        let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
+        let map = self.log_dir().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
+        let now = self.log_dir().clock.latest_ms();
+
+        scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
+            if header.base_offset < end {
+                let body = batch.get(BATCH_HEADER_BYTES..).filter(|_| header.is_control());
+                producers.replay(header, body.and_then(|body| EndMarker::read(header, body)), now);
+            }
         })
     }
 

@@ -20,7 +20,7 @@ impl TierLeader {
         let snapshot = self.log.producer_snapshot_at(offsets.end).await?;
 
         let version = self.fence.lock().await.begin_upload();
-        Ok(Box::new(RemoteSegmentWriter::new(&self.prefix, offsets, version, aborted, snapshot)))
+        Ok(Box::new(RemoteSegmentWriter::new(&self.prefix, offsets, version, aborted, Some(snapshot))))
     }
 
     /// Writes what the store lacks of a remote segment, and adds that to the next manifest.

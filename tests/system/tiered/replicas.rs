@@ -2,7 +2,9 @@
 //! of the bucket (rule R6).
 
 use bytes::Bytes;
+use harness::bucket::{Action, Kind};
 use harness::client::{self, Producer, code, now_ms};
+use harness::eventually_blocking;
 use ketcd::client::messages::{EndTxnRequest, TransactionalId};
 use ketcd::protocol::records::BatchBuilder;
 use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
@@ -56,6 +58,34 @@ fn new_replica_that_leads_recognises_the_repetition_of_an_evicted_batch() {
         tiered.cluster.restart(2).await;
         assert_eq!(partition.append(&batch).await, 0);
         partition.assert_has(0..7).await;
+    });
+}
+
+#[test]
+fn producers_reach_a_new_replica_although_their_snapshots_cannot_be_read_or_downloaded_at_first() {
+    run(2, &[], async |tiered| {
+        let partition = tiered.create(&[1], &[("remote.log.copy.disable", "true"), KEEP_LOCAL]).await;
+        let producer = Producer::new(&partition.brokers[0], "t", 0, 0).await;
+        let batch = client::build(BatchBuilder::new().producer(producer.id, 0, 0), &[(now_ms(), &value(0))]);
+        partition.append(&batch).await;
+        partition.write(1..7).await;
+
+        // The read of a folder fails.
+        eventually_blocking("each roll has left a snapshot", || tiered.files(1, "snapshot").len() >= 3);
+        let snapshot = tiered.cluster.data_of(1).join(format!("t-0/{:020}.snapshot", 6));
+        std::fs::remove_file(&snapshot).unwrap();
+        std::fs::create_dir(&snapshot).unwrap();
+        partition.configure(&[("remote.log.copy.disable", "false"), ("local.retention.bytes", "1")]).await;
+        partition.until_local_start(6).await;
+
+        // The client of the store makes three attempts by itself.
+        let mut refused = 0..4;
+        tiered.bucket.treat(Action::Answer(503, "SlowDown"), move |call| {
+            call.kind == Kind::Get && call.name.ends_with(".meta") && refused.next().is_some()
+        });
+        tiered.command("topic reassign t 0=2 --wait").ok();
+        tiered.until_leader(2).await;
+        assert_eq!(partition.append(&batch).await, 0);
     });
 }
 
