@@ -52,10 +52,12 @@ impl Writer {
         let folder = backup::log_folder(&image.cluster_id, partition.topic_id(), partition.name().partition);
         let backup_end = match self.written.found_ends.get(&folder) {
             Some((found_in, end)) if *found_in == epoch => *end,
-            _ => LogBackup::newest(&self.storage.store, &folder, &mut Vec::new())
-                .await?
-                .unwrap_or_default()
-                .end(),
+            _ => {
+                let newest = LogBackup::newest(&self.storage.store, &folder, &mut Vec::new()).await?;
+                // A wrong bucket would lack the backup, which a shorter log could then replace.
+                self.storage.store.check().await?;
+                newest.unwrap_or_default().end()
+            }
         };
         self.written.found_ends.insert(folder, (epoch, backup_end));
         Ok(partition.log().log_end_offset() < backup_end)
