@@ -147,6 +147,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::BeingReplaced
         | MetadataError::RefusedByOther
         | MetadataError::ClusterInBucket { .. }
+        | MetadataError::BucketUnknown { .. }
         | MetadataError::OtherAdoption { .. }
         | MetadataError::SharedWithKubernetes
         | MetadataError::UnsupportedFeature { .. }

@@ -188,6 +188,13 @@ pub enum MetadataError {
          brings it back; to begin a new cluster instead, set remote.storage.url to an empty bucket or prefix"
     )]
     ClusterInBucket { url: String, cluster_id: String },
+    /// The bucket may have a cluster that can be restored.
+    #[error(
+        "etcd and the disks are empty, and {url} may have a cluster to restore, but cannot be read ({why}): \
+         repair the object store or the settings remote.storage.*, which `ketcd doctor --store-only` tries; \
+         to begin a new cluster without the bucket, remove remote.storage.url"
+    )]
+    BucketUnknown { url: String, why: String },
     /// This etcd belongs to a Kubernetes control plane.
     #[error(
         "this etcd holds a Kubernetes control plane (/registry/ keys); use another etcd, or force it with \
@@ -262,6 +269,7 @@ impl MetadataError {
             | Self::BeingReplaced
             | Self::RefusedByOther
             | Self::ClusterInBucket { .. }
+            | Self::BucketUnknown { .. }
             | Self::SharedWithKubernetes
             | Self::UnsupportedFeature { .. }
             | Self::InvalidOption { .. }

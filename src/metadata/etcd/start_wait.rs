@@ -60,6 +60,7 @@ impl StartWait {
                 MetadataError::BeingReplaced
                     | MetadataError::RefusedByOther
                     | MetadataError::ClusterInBucket { .. }
+                    | MetadataError::BucketUnknown { .. }
             );
         let waits = is_retriable || (self.waits_for_operator && needs_restore);
         if !waits {
@@ -84,6 +85,8 @@ impl StartWait {
             };
             let what = if is_retriable {
                 "etcd is unreachable: the start waits for it"
+            } else if matches!(error, MetadataError::BucketUnknown { .. }) {
+                "the bucket cannot be read: the start waits for it"
             } else {
                 "etcd lacks metadata that a broker has seen: the start waits for an operator"
             };

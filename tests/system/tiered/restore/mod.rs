@@ -533,3 +533,20 @@ fn empty_broker_beside_the_bucket_of_a_lost_cluster_waits_for_the_restore() {
         partition.assert_has(0..6).await;
     });
 }
+
+#[test]
+fn empty_broker_creates_no_cluster_until_it_can_read_its_bucket() {
+    run(1, &[], async |tiered| {
+        lose_everything(tiered).await;
+        tiered.bucket.refuse();
+        let broker = tiered.cluster.at(1);
+        let from = broker.line_count();
+        broker.spawn();
+        broker.wait_for_line(from, "to begin a new cluster without the bucket, remove remote.storage.url");
+        assert_eq!(tiered.cluster.etcd.keys(PREFIX).await, []);
+
+        tiered.bucket.list("").iter().for_each(|name| tiered.bucket.delete(name));
+        tiered.bucket.heal();
+        tiered.cluster.at(1).wait_until_it_serves(from);
+    });
+}
