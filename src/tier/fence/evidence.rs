@@ -249,7 +249,8 @@ impl Fence {
     /// Whether there is a reason to look for missing objects and for orphans. Missing objects are one,
     /// because they may come back.
     pub fn is_listing_due(&self) -> bool {
-        self.is_committed() && (self.needs_listing || !self.missing.is_empty())
+        let has_expired_copy = self.first_damaged.is_some_and(|start| self.wanted.has_dropped(start));
+        self.is_committed() && (self.needs_listing || has_expired_copy || !self.missing.is_empty())
     }
 
     /// Looks for missing objects and for orphans, if that [is due](Fence::is_listing_due).
@@ -258,7 +259,9 @@ impl Fence {
             return Ok(());
         }
 
-        let Findings { missing, has_base, orphans, has_more_orphans } = self.list(bucket).await?;
+        let Findings { missing, has_base, orphans, has_more_orphans, first_damaged } =
+            self.list(bucket).await?;
+        self.first_damaged = first_damaged;
         self.missing = missing;
         self.needs_listing = false;
         if self.wanted.base.is_some() && !has_base {
@@ -281,12 +284,11 @@ impl Fence {
         let needed: Vec<Version> = bases.chain(self.uploading).collect();
         let may_discard = |version| {
             !needed.contains(&version)
-                && self.wanted.keeps_unlisted_before.is_none_or(|kept| version > kept)
+                && !self.wanted.keeps_unlisted(version)
                 && (self.may_delete(version) || mutated(Mutation::R3LaterTerm))
         };
 
-        let remote_segments = &self.wanted.remote_segments;
-        let findings = listing::compare(bucket, &self.prefix, remote_segments, base, may_discard).await?;
+        let findings = listing::compare(bucket, &self.prefix, &self.wanted, base, may_discard).await?;
         // A wrong bucket would lack everything.
         bucket.check().await?;
         Ok(findings)

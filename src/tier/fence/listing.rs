@@ -8,7 +8,7 @@ use rangemap::RangeMap;
 
 use super::garbage::NAMED_MAX;
 use crate::error::TierResult;
-use crate::manifest::{Object, RemoteSegment, RemoteSegments, Version};
+use crate::manifest::{DAMAGED_SUFFIX, Manifest, Object, RemoteSegment, RemoteSegments, Version};
 use crate::store::Bucket;
 
 /// What a complete listing has shown. A listing that fails gives no findings at all (rule R7).
@@ -20,6 +20,8 @@ pub(super) struct Findings {
     /// At most [`NAMED_MAX`] objects that the manifest does not need, and that may be deleted.
     pub orphans: Vec<String>,
     pub has_more_orphans: bool,
+    /// The first offset of the first damaged copy that has not expired.
+    pub first_damaged: Option<Offset>,
 }
 
 struct Comparison<'a> {
@@ -33,14 +35,16 @@ struct Comparison<'a> {
 }
 
 /// Lists the objects of the partition at `prefix`. An object is an orphan if no remote segment has its
-/// version, and `may_discard` holds for that version.
+/// version, and `may_discard` holds for that version. A damaged copy is an orphan when it has expired, unless
+/// the manifest keeps its version.
 pub(super) async fn compare(
     bucket: &impl Bucket,
     prefix: &str,
-    remote_segments: &RemoteSegments,
+    manifest: &Manifest,
     base: Option<String>,
     may_discard: impl Fn(Version) -> bool,
 ) -> TierResult<Findings> {
+    let remote_segments = &manifest.remote_segments;
     let seen = vec![(false, false); remote_segments.len()];
     let mut comparison =
         Comparison { prefix, remote_segments, seen, versions: None, findings: Findings::default() };
@@ -48,6 +52,8 @@ pub(super) async fn compare(
     let visit = |name: String, size| {
         if base.as_ref() == Some(&name) {
             comparison.findings.has_base = true;
+        } else if name.ends_with(DAMAGED_SUFFIX) {
+            comparison.findings.note_damaged_copy(name, manifest);
         } else if !comparison.note_if_listed(&name, size)
             && let Some(version) = Version::of_remote_segment(&name)
             && may_discard(version)
@@ -58,6 +64,27 @@ pub(super) async fn compare(
     };
     bucket.scan(&super::read::remote_segments_folder(prefix), visit).await?;
     Ok(comparison.finish())
+}
+
+impl Findings {
+    fn add_orphan(&mut self, name: String) {
+        if self.orphans.len() < NAMED_MAX {
+            self.orphans.push(name);
+        } else {
+            self.has_more_orphans = true;
+        }
+    }
+
+    fn note_damaged_copy(&mut self, name: String, manifest: &Manifest) {
+        let version = name.strip_suffix(DAMAGED_SUFFIX).and_then(Version::of_remote_segment);
+        let Some((version, start)) = version.zip(RemoteSegment::start_in_name(&name)) else { return };
+
+        if !manifest.has_dropped(start) {
+            self.first_damaged = Some(self.first_damaged.map_or(start, |first| first.min(start)));
+        } else if !manifest.keeps_unlisted(version) {
+            self.add_orphan(name);
+        }
+    }
 }
 
 impl Comparison<'_> {
@@ -88,14 +115,8 @@ impl Comparison<'_> {
             versions.sort_unstable();
             versions
         });
-        if versions.binary_search(&version).is_ok() {
-            return;
-        }
-
-        if self.findings.orphans.len() < NAMED_MAX {
-            self.findings.orphans.push(name);
-        } else {
-            self.findings.has_more_orphans = true;
+        if versions.binary_search(&version).is_err() {
+            self.findings.add_orphan(name);
         }
     }
 

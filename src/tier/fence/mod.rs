@@ -85,6 +85,9 @@ pub struct Fence {
     /// The offsets of the remote segments that the last listing or a later eviction has not found whole, with
     /// the object that they lacked. A remote segment is missing if this has its last offset.
     missing: RangeMap<Offset, Object>,
+    /// The first offset of the first damaged copy that the last listing has left in the bucket. When
+    /// retention has passed its remote segment, the next listing finds the copy again and discards it.
+    first_damaged: Option<Offset>,
     /// What a later leader has written.
     later: Option<Version>,
 }

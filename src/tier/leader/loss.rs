@@ -70,7 +70,7 @@ impl TierLeader {
     }
 
     /// Gives up the unreadable records of the remote segments and gaps within `offsets`. [`crate::salvage`]
-    /// says which intact records of a damaged remote segment go with them.
+    /// says which records those are.
     pub async fn give_up(self: &Arc<Self>, offsets: Range<Offset>, who: &str) -> TierResult {
         self.storage.store.check_writable()?;
         let leader = Arc::clone(self);
@@ -114,8 +114,8 @@ impl TierLeader {
                 .log
                 .permit(reason.clone(), remote_segment.start.get()..remote_segment.end.get())
                 .map_err(ReadError::from)?;
-            salvage::replace(store, &mut fence, &permit, remote_segment, self.storage.clock.latest_ms())
-                .await?;
+            let now = self.storage.clock.latest_ms();
+            salvage::replace(store, &mut fence, Some(&self.log), &permit, remote_segment, now).await?;
         }
 
         self.commit(&mut fence).await?;

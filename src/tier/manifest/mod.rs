@@ -19,6 +19,9 @@ pub use self::list::{Iter, RemoteSegments};
 use super::store::Sizes;
 
 const TITLE: &str = "ketcd-manifest 1";
+/// Follows the name of a remote segment's object in the name of its *damaged copy*, which is what was left of
+/// that object when its unreadable records were given up. No manifest lists such a copy.
+pub(super) const DAMAGED_SUFFIX: &str = ".damaged";
 
 /// Orders the leaderships of a partition. The leader epoch alone does not: a restore may take it back, and a
 /// single replica keeps it across restarts.
@@ -276,6 +279,16 @@ impl Manifest {
     /// The offsets of a remote segment that are not deleted.
     pub fn offsets_of(&self, remote_segment: &RemoteSegment) -> Range<Offset> {
         remote_segment.start.max(self.start)..remote_segment.end
+    }
+
+    /// Whether all records of the remote segment that began at `start` are deleted.
+    pub(super) fn has_dropped(&self, start: Offset) -> bool {
+        start < self.start && self.remote_segments.first().is_none_or(|first| start < first.start)
+    }
+
+    /// Whether a manifest that was lost may have listed the objects of this version.
+    pub(super) fn keeps_unlisted(&self, version: Version) -> bool {
+        self.keeps_unlisted_before.is_some_and(|kept| version <= kept)
     }
 
     /// The remote segments that the base does not list.

@@ -1,7 +1,6 @@
 //! Objects that vanish. The local copy stays until the bucket has it again (rule R2), and an operator gives
 //! up only what is lost.
 
-use harness::client::begin_transaction;
 use harness::eventually_blocking;
 use ketcd::protocol::records::batch;
 
@@ -91,36 +90,6 @@ fn advice_for_a_lost_remote_segment_gives_up_only_its_offsets() {
         let skipped = partition.until_fetched(&partition.fetch_request(2)).await.records.unwrap();
         let (last, _) = batch::split(&skipped).last().unwrap().unwrap();
         assert!(last.is_control() && last.record_count == 1 && last.base_offset == 3, "{last:?}");
-    });
-}
-
-#[test]
-fn advice_for_a_damaged_remote_segment_keeps_its_other_blocks() {
-    run(1, &[], async |tiered| {
-        let partition = tiered.create_large(10).await;
-        partition.until_local_start(10).await;
-        tiered.flip(&tiered.remote_segment(0, ".log"), 5_500_000);
-        partition.until_unreadable(5).await;
-
-        tiered.follow_advice("remote_records_unreadable");
-        assert_eq!(tiered.consume("t"), [0, 1, 2, 3, 8, 9, 10]);
-    });
-}
-
-#[test]
-fn advice_for_a_lost_index_keeps_the_records_outside_of_transactions() {
-    run(1, &[], async |tiered| {
-        let partition = tiered.create(&[1], &[]).await;
-        begin_transaction(&mut partition.leader().await, "t", "aborted", 600_000).await;
-        partition.write(1..5).await;
-        // The producer's next epoch aborts the transaction.
-        begin_transaction(&mut partition.leader().await, "t", "aborted", 600_000).await;
-        eventually_blocking("the first segment is evicted", || tiered.segments(1)[0] > 0);
-
-        tiered.bucket.delete(&tiered.remote_segment(0, ".meta"));
-        partition.until_unreadable(0).await;
-        tiered.follow_advice("remote_records_unreadable");
-        assert_eq!(tiered.consume("t"), [1, 2, 3, 4]);
     });
 }
 

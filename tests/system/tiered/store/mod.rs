@@ -5,5 +5,6 @@ mod damage;
 mod missing;
 mod outages;
 mod proxy;
+mod salvage;
 mod unfinished_copy;
 mod uploads;
