@@ -20,7 +20,7 @@ pub const FOLDER: &str = "backup/";
 const EARLIER_KEPT: usize = 4;
 
 /// The age of a backup. The most significant field comes first.
-#[derive(Debug, Clone, Copy, Default)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Version {
     pub restore_generation: u32,
     pub origin: Origin,

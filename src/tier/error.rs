@@ -54,6 +54,11 @@ impl TierError {
         matches!(self, Self::Missing(_) | Self::Damaged(_) | Self::NoManifest(_) | Self::Gap(_))
     }
 
+    /// Whether leaders refuse appends, because the bucket may have used their offsets.
+    pub const fn refuses_appends(&self) -> bool {
+        matches!(self, Self::Outdated | Self::Diverged(_) | Self::Fenced(_))
+    }
+
     /// Whether no records need to be given up, because the bucket has earlier manifests.
     pub fn is_damaged_manifest(&self) -> bool {
         matches!(self, Self::Damaged(name) if name.contains("/manifests/"))
@@ -82,7 +87,9 @@ impl TierError {
                 "bring the objects back from a copy of the bucket"
             }
             Self::Fenced(_) => {
-                "make sure that this broker reaches etcd, and that no other cluster uses the bucket"
+                "make sure that this broker reaches etcd, and that no other cluster uses the bucket. If \
+                 etcd and the disks were restored from snapshots, stop the brokers, and run `ketcd meta \
+                 restore URL --replace --take-over`"
             }
             Self::Outdated | Self::Diverged(_) => {
                 "stop the brokers, and take the bucket's metadata: `ketcd meta restore URL --replace \

@@ -33,6 +33,7 @@
 //!     pieces/<first offset>-<term>-<number>.log    batches, unchanged
 //!     pieces/<first offset>-<term>-<number>.meta   their index, checksums, aborted transactions, producers
 //!     pieces/<end offset>-<term>-<number>.base     the older part of a long manifest
+//!     pieces/<name of a .log or .meta>.damaged     what was left of that object when records were given up
 //! ```
 //!
 //! The stored names say `pieces` for what Kafka and this code call remote segments. A [`Term`] identifies one
@@ -60,6 +61,8 @@
 //!
 //! - Its log may lack records that the bucket has (`src/replication/partition/tiered.rs`).
 //! - Its log is being restored from a backup in the bucket (`src/replication/partition/backup.rs`).
+//!
+//! Besides, the first append after a broker's start may wait for a few seconds (`leader/admission.rs`).
 #![cfg(unix)]
 #![deny(unsafe_code)]
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]

@@ -79,6 +79,7 @@ fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<TierFailure>) -> O
     };
 
     let mut consequence = "records are not copied to the bucket, or not read from it".to_owned();
+    consequence += refusal(error);
     consequence += &oldest_uncopied(cx, failed.iter().map(|(one, _)| *one));
     let waiting = failed.iter().filter(|(one, _)| !one.leader.has_begun()).count();
     if waiting > 0 {
@@ -101,10 +102,19 @@ fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<TierFailure>) -> O
 fn unusable(error: &TierError) -> Problem {
     Message {
         fact: &format!("remote storage cannot be used ({error})"),
-        consequence: "tiered topics keep their records on the brokers' disks",
+        consequence: &format!("tiered topics keep their records on the brokers' disks{}", refusal(error)),
         repair: error.repair(),
     }
     .of(ProblemKind::RemoteStorageFailing, 1)
+}
+
+/// A further sentence, if `error` makes leaders refuse appends.
+const fn refusal(error: &TierError) -> &'static str {
+    if error.refuses_appends() {
+        ". Producers are refused, because the bucket may have used the next offsets"
+    } else {
+        ""
+    }
 }
 
 /// A further sentence, if records wait to be copied.

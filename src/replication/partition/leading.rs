@@ -34,6 +34,7 @@ impl Partition {
         debug_assert!(i64::try_from(size_bytes).is_ok(), "no append has {size_bytes} bytes");
         let bytes = i64::try_from(size_bytes).unwrap_or(i64::MAX);
         self.uncommitted_bytes.fetch_add(bytes, Ordering::AcqRel);
+        self.has_grown.store(true, Ordering::Relaxed);
 
         let mut active = self.active.lock();
         match &mut *active {
@@ -218,8 +219,8 @@ impl Partition {
     }
 
     /// Appends a batch in the current leader epoch, which must be `expected` if that is given. Returns the
-    /// result of the append and the epoch. Returns `None` if the role has not begun, and the caller then
-    /// tries again when it has.
+    /// result of the append and the epoch. Returns `None` if the role has not begun or appends wait for the
+    /// bucket, and the caller then tries again later.
     pub(super) fn append_in(
         &self,
         expected: Option<LeaderEpoch>,
@@ -234,6 +235,7 @@ impl Partition {
             ActiveRole::Leader(leader) => self.check_replicas(leader, acks).map(|()| true),
             ActiveRole::Starting(_) | ActiveRole::Follower { .. } => Ok(false),
         });
+        let allowed = allowed.and_then(|has_begun| Ok(has_begun && self.is_admitted_by_bucket()?));
 
         let appended = match allowed {
             // The role lock is held until the log has queued the records, so that no append of an old epoch

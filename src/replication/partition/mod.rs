@@ -133,6 +133,8 @@ pub struct Partition {
     /// Whether `tier` has ever been set. Each fetch asks each of its partitions for the start offset, and
     /// this flag is cheaper to load than `tier`.
     has_had_tier: AtomicBool,
+    /// Whether the log has had an append in this process, in any role.
+    has_grown: AtomicBool,
     /// The backup in the bucket from which a new leader may have to complete its log.
     log_restore: ArcSwapOption<LogRestore>,
     clock: Clock,
@@ -303,6 +305,7 @@ impl Partition {
                 log,
                 tier: ArcSwapOption::empty(),
                 has_had_tier: AtomicBool::new(false),
+                has_grown: AtomicBool::new(false),
                 log_restore: ArcSwapOption::empty(),
                 clock,
                 assigned: RwLock::new(Assigned {

@@ -166,7 +166,9 @@ impl Partition {
         };
 
         self.request_isr_check();
-        Some(tier.lead(Leadership { log: Arc::clone(&self.log), term, expected, listener: self.downgrade() }))
+        let has_grown = self.has_grown.load(Ordering::Relaxed);
+        let log = Arc::clone(&self.log);
+        Some(tier.lead(Leadership { log, term, expected, has_grown, listener: self.downgrade() }))
     }
 
     /// Tells the leader of the tier, if there is a leader, up to which offsets the new partition record says
@@ -211,6 +213,32 @@ impl Partition {
                 Some(if restore.failure().is_some() { Duration::ZERO } else { BUCKET_WAIT })
             }
             _ => None,
+        }
+    }
+
+    /// Returns whether the leader may append now, or has to wait for [`Partition::admitted_by_bucket`]. Fails
+    /// if the bucket may have used the next offsets (rule R6).
+    #[inline]
+    pub(super) fn is_admitted_by_bucket(&self) -> Result<bool, PartitionError> {
+        if let Some(restore) = &*self.log_restore.load() {
+            restore.check_not_outdated()?;
+        }
+        if !self.has_had_tier.load(Ordering::Acquire) {
+            return Ok(true);
+        }
+
+        let Some(leader) = self.tier().and_then(|tier| tier.leader()) else { return Ok(true) };
+        Ok(leader.poll_admission()?.is_ready())
+    }
+
+    /// Waits until the leader has compared its log with the bucket, if appends wait for that. The wait ends
+    /// after `limit` or [`BUCKET_WAIT`], whichever is shorter.
+    pub(super) async fn admitted_by_bucket(&self, limit: Duration) -> Result<(), PartitionError> {
+        let Some(leader) = self.tier().and_then(|tier| tier.leader()) else { return Ok(()) };
+        match tokio::time::timeout(limit.min(BUCKET_WAIT), leader.admitted()).await {
+            // The leadership has ended, or the time has passed.
+            Ok(Err(TierError::ManifestUnknown)) | Err(_) => Err(self.role_not_ready()),
+            Ok(admitted) => Ok(admitted?),
         }
     }
 

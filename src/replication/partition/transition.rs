@@ -132,6 +132,7 @@ impl Partition {
                 return Err(self.role_not_ready().into());
             }
             self.ready_before(tokio::time::Instant::now() + left).await?;
+            self.admitted_by_bucket(left).await?;
             let options = confirm().await?;
             match self.append_in(None, batch.clone(), acks, options) {
                 // The marker of the previous transaction was appended after `confirm` began, perhaps because
@@ -149,7 +150,7 @@ impl Partition {
         }
     }
 
-    fn role_not_ready(&self) -> PartitionError {
+    pub(super) fn role_not_ready(&self) -> PartitionError {
         PartitionError::RoleNotReady { partition: self.name.clone() }
     }
 }

@@ -1,6 +1,7 @@
 //! One leadership of a tiered partition. A task claims the manifest and makes the [`round`]s; requests
 //! [`read`] by the manifest that it publishes.
 
+mod admission;
 mod by_timestamp;
 mod clean_up;
 mod compare;
@@ -21,6 +22,7 @@ use parking_lot::Mutex;
 use tokio::sync::Notify;
 use tokio_util::sync::CancellationToken;
 
+use self::admission::Admission;
 pub use self::loss::Loss;
 use self::read_ahead::ReadAhead;
 use super::cache::Wake;
@@ -40,6 +42,8 @@ pub struct Leadership {
     /// Without its `count`.
     pub term: Term,
     pub expected: Expected,
+    /// The log has had an append since the broker's start, so it has not just come from a snapshot.
+    pub has_grown: bool,
     pub listener: Weak<dyn Listener>,
 }
 
@@ -69,6 +73,7 @@ pub struct TierLeader {
     /// The log start offset of a mirror's source. It is 0 for other topics.
     source_start: Mutex<Offset>,
     status: Mutex<Status>,
+    admission: Mutex<Admission>,
     ahead: Mutex<ReadAhead>,
     changed: Arc<Notify>,
     /// Notifies `changed`, and the fetches of the partition.
@@ -133,7 +138,9 @@ impl TierFailure {
 
 impl TierLeader {
     pub(super) fn start(storage: Arc<RemoteStorage>, prefix: String, leadership: Leadership) -> Arc<Self> {
-        let Leadership { log, term, expected, listener } = leadership;
+        let Leadership { log, term, expected, has_grown, listener } = leadership;
+        let admission =
+            if has_grown || !expected.had_manifest { Admission::Open } else { Admission::Waiting };
         let term = Term { count: storage.count_leadership(), ..term };
         let changed = Arc::new(Notify::new());
         let leader = Arc::new(Self {
@@ -142,6 +149,7 @@ impl TierLeader {
             confirmed_end: Mutex::default(),
             source_start: Mutex::default(),
             status: Mutex::default(),
+            admission: Mutex::new(admission),
             ahead: Mutex::default(),
             changed: Arc::clone(&changed),
             expected: Mutex::new(expected),

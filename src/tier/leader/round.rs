@@ -37,7 +37,11 @@ pub(super) async fn run(leader: Arc<TierLeader>) {
         interrupted: None,
         clean_up: CleanUp::new(&leader),
     };
-    tokio::join!(rounds.run(), leader.resigned.run_until_cancelled(leader.retry_failed_read()));
+    let timers = async {
+        leader.limit_wait_of_appends().await;
+        leader.retry_failed_read().await;
+    };
+    tokio::join!(rounds.run(), leader.resigned.run_until_cancelled(timers));
 }
 
 /// When the next round is due.
@@ -82,6 +86,7 @@ impl Rounds<'_> {
         let Some(manifest) = leader.manifest() else { return self.load_manifest().await };
         let has_begun = leader.resigned.run_until_cancelled(leader.starting.cancelled()).await.is_some();
         if !has_begun || leader.storage.store.is_read_only() {
+            leader.end_wait_of_appends();
             return Ok(Next::AfterInterval);
         }
 
@@ -92,6 +97,7 @@ impl Rounds<'_> {
         if self.compared != Some(Comparison::Continues) {
             return Err(TierError::Diverged(manifest.end));
         }
+        leader.end_wait_of_appends();
 
         self.apply_retention().await?;
         leader.fence.lock().await.check_not_replaced()?;
@@ -385,6 +391,7 @@ impl TierLeader {
         };
 
         debug!(partition = %self.log.partition(), %error, "a round of tiering has failed");
+        self.admit_after(error);
         self.changed.notify_waiters();
         began.saturating_sub(*since).min(interval).clamp(RETRY_MIN, RETRY_MAX)
     }

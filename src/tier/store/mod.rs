@@ -144,6 +144,9 @@ pub struct Store {
     /// The bucket had no later metadata than this process. [`Bucket::check`] looks again only when this is
     /// cleared.
     is_current: AtomicBool,
+    /// The last look has found later metadata in the bucket than [`Owner::last_backup`]. It changes only
+    /// under the lock of `owner`.
+    is_outdated: AtomicBool,
 }
 
 /// Which sockets a call uses. A socket keeps the buffer of its largest response, so the calls of [`bulk`]
@@ -182,6 +185,7 @@ impl Store {
             warnings: Mutex::default(),
             was_wrong: false.into(),
             is_current: false.into(),
+            is_outdated: false.into(),
         }
     }
 
@@ -190,7 +194,18 @@ impl Store {
     }
 
     pub fn set_owner(&self, owner: Owner) {
-        *self.owner.lock() = owner;
+        let mut known = self.owner.lock();
+        if known.last_backup != owner.last_backup {
+            // The metadata may only have lagged behind etcd.
+            self.is_outdated.store(false, Ordering::Relaxed);
+        }
+        *known = owner;
+    }
+
+    /// Fails if the bucket is known to have later metadata than this cluster, and so perhaps later records
+    /// than its logs. It makes no call, and an outage of the store does not change its result.
+    pub fn check_not_outdated(&self) -> TierResult {
+        if self.is_outdated.load(Ordering::Relaxed) { Err(TierError::Outdated) } else { Ok(()) }
     }
 
     pub fn is_read_only(&self) -> bool {
@@ -259,8 +274,10 @@ impl Store {
 
         // ORDER: a backup is noted before it is written, so the listing comes first.
         let backups = backup::list(self, folder).await?;
-        let last_noted = self.owner.lock().last_backup.name(folder);
-        if backups.first().is_some_and(|newest| *newest > last_noted) {
+        let owner = self.owner.lock();
+        let is_outdated = backups.first().is_some_and(|newest| *newest > owner.last_backup.name(folder));
+        self.is_outdated.store(is_outdated, Ordering::Relaxed);
+        if is_outdated {
             return Err(TierError::Outdated);
         }
 

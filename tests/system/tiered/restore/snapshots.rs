@@ -2,11 +2,12 @@
 
 use std::path::PathBuf;
 
-use harness::{Broker, client, copy_directory, directory, eventually_blocking, program};
+use harness::client::{self, batch, code};
+use harness::{Broker, copy_directory, directory, eventually, eventually_blocking, program};
 use tempfile::TempDir;
 
 use crate::tiered::fixture::{pause_for_rounds, run, topic_settings};
-use crate::tiered::partition::{Partition, bytes_of};
+use crate::tiered::partition::{END, Partition, bytes_of};
 
 struct RolledBack {
     broker: Broker,
@@ -77,6 +78,18 @@ impl RolledBack {
         });
     }
 
+    /// Sends a record until the broker refuses it for this `cause`. No attempt may store it.
+    async fn assert_refuses_records(&self, cause: &str) {
+        let end = self.partition.offset(END).await;
+        eventually("the broker names the cause", async || {
+            let response = client::produce(&mut self.partition.leader().await, "t", 0, batch(&["0"])).await;
+            assert!(code(response.error_code).retriable(), "{response:?}");
+            response.error_message.is_some_and(|message| message.contains(cause))
+        })
+        .await;
+        assert_eq!(self.partition.offset(END).await, end);
+    }
+
     async fn assert_restore_from_bucket_has_all(&mut self) {
         self.broker.stop();
         self.restore("URL --replace --take-over --yes").ok();
@@ -86,6 +99,34 @@ impl RolledBack {
         self.partition.assert_has(0..17).await;
         assert!(self.broker.run(&["topic", "list"]).ok().contains("later"));
     }
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_broker_takes_no_record_at_an_offset_that_the_bucket_has_used() {
+    let mut old = RolledBack::new().await;
+    old.broker.start();
+    old.assert_refuses_records("the bucket has later metadata").await;
+    old.partition.assert_reads(6..7).await;
+    eventually_blocking("health says how to go on", || {
+        pause_for_rounds();
+        let health = old.broker.run(&["cluster", "health"]).stdout;
+        health.contains("Producers are refused") && health.contains("--replace --take-over")
+    });
+    old.assert_restore_from_bucket_has_all().await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
+async fn restored_log_takes_no_record_although_the_bucket_has_no_later_metadata() {
+    let mut old = RolledBack::new().await;
+    std::fs::remove_dir_all(old.bucket().join("backup")).unwrap();
+    old.broker.start();
+    old.assert_refuses_records("a later leader has written").await;
+
+    // The broker's next registration has a higher epoch than the leader that wrote the manifest.
+    old.pass_revision_of_backup().await;
+    old.broker.stop();
+    old.broker.start();
+    old.assert_refuses_records("which end at offset 14").await;
 }
 
 #[tokio::test(flavor = "multi_thread")]
@@ -99,6 +140,7 @@ async fn older_metadata_does_not_change_the_bucket_when_its_revision_has_passed_
     old.broker.stop();
     std::fs::rename(away, old.bucket()).unwrap();
     old.start_until_outdated();
+    old.assert_refuses_records("the bucket has later metadata").await;
     old.assert_restore_from_bucket_has_all().await;
     eventually_blocking("the other record is kept", || {
         old.broker.run(&["topic", "strays", "-o", "json"]).json().as_array().is_some_and(|all| all.len() == 1)

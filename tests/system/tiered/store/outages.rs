@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use harness::bucket::{Action, Call, Kind};
 use harness::client::{self, fetch_partition, now_ms, values_of};
-use harness::{Weight, eventually, pause};
+use harness::{Bucket, Weight, eventually, pause};
 use ketcd::protocol::error::ErrorCode;
 
 use crate::tiered::fixture::{KEEP_LOCAL, Tiered, pause_for_rounds, reads_records, run, topic_settings};
@@ -42,6 +42,25 @@ fn hung_store_delays_no_local_request() {
         partition.until_local_start(12).await;
         partition.assert_has(0..13).await;
     });
+}
+
+#[test]
+fn broker_that_starts_during_an_outage_takes_records() {
+    let outages: [fn(&Bucket); 2] = [Bucket::refuse, Bucket::hang];
+    for outage in outages {
+        run(1, &[], async |tiered| {
+            let partition = tiered.create_evicted(&[1]).await;
+            assert!(tiered.cluster.stop(1).success());
+            outage(&tiered.bucket);
+            tiered.cluster.restart(1).await;
+            partition.write(7..9).await;
+
+            tiered.bucket.heal();
+            partition.until_local_start(8).await;
+            partition.write(9..11).await;
+            partition.assert_has(0..11).await;
+        });
+    }
 }
 
 #[test]
