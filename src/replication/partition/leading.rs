@@ -418,6 +418,10 @@ impl Partition {
         if !leader.has_in_isr(from.id) && follower::begins_too_late(position, start) {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
+        if follower::ends_at_leader_start(log_start..position.offset, start) && !leader.has_in_isr(from.id) {
+            // The response makes the follower begin again. Its position counts after that (rule F8).
+            return Ok(None);
+        }
         if current_leader_epoch.is_none() && !mutated(Mutation::L8NoEpochCheck) {
             // A request without a leader epoch may belong to another epoch (rule L3). It gets records, but
             // its position does not count.

@@ -205,6 +205,28 @@ fn leadership_ends_with_its_registration_if_etcd_has_forgotten_the_leader_epoch(
 }
 
 #[test]
+fn follower_whose_records_were_all_trimmed_joins_the_isr_only_after_it_has_begun_again() {
+    let mut leader = Replica::leading(&[1, 2]);
+    let trimmed_in = leader.partition.role().epoch();
+    let log = Arc::clone(leader.partition.log());
+    log.update_high_watermark(at(1));
+    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
+    leader.world.write(|state| state.isr.retain(|entry| entry.id != id(2)));
+    leader.next_epoch(1);
+    leader.partition.ready().wait_blocking().unwrap();
+
+    let may_join = |log_start, last_fetched_epoch| {
+        let position = FetchPosition { offset: at(1), last_fetched_epoch };
+        let epoch = Some(leader.partition.role().epoch());
+        let diverging = leader.partition.fetched_by_follower(leader.world.me(2), position, log_start, epoch);
+        assert_eq!(diverging.unwrap(), None);
+        leader.partition.take_isr_change(&leader.world.image).is_some()
+    };
+    assert!(!may_join(at(0), Some(trimmed_in)));
+    assert!(may_join(at(1), None));
+}
+
+#[test]
 fn isr_change_on_its_way_holds_back_the_high_watermark_after_a_withdrawal() {
     let mut leader = Replica::leading(&[1, 2, 3]);
     leader.world.write(|state| state.isr.retain(|entry| entry.id != id(3)));
