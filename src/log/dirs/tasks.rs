@@ -106,10 +106,10 @@ impl LogDirs {
         damaged
     }
 
-    /// The file in which the broker keeps what it reports as damaged or lost, from the first directory that
-    /// has it. Waits for the disk.
-    pub fn read_damage_report(&self) -> Option<Vec<u8>> {
-        self.shared.log_dirs.iter().find_map(|log_dir| {
+    /// The file in which the broker keeps what it reports as damaged or lost, from each directory that has
+    /// it. Waits for the disk.
+    pub fn read_damage_reports(&self) -> Vec<Vec<u8>> {
+        let files = self.shared.log_dirs.iter().filter_map(|log_dir| {
             let file = log_dir.volume.read(DAMAGE_REPORT).transpose()?.unwrap_or_default();
             let contents = checksum::strip(DAMAGE_REPORT, &file).map(<[u8]>::to_vec);
             if contents.is_none() {
@@ -119,7 +119,8 @@ impl LogDirs {
                 );
             }
             contents
-        })
+        });
+        files.collect()
     }
 
     /// Writes that file to each directory that works. Waits for the disk.

@@ -52,8 +52,10 @@ impl Replicas {
     /// have lost data.
     pub async fn load_losses(&self) {
         let log_dirs = Arc::clone(&self.cx.log_dirs);
-        let file = task::spawn_blocking(move || log_dirs.read_damage_report()).await.ok().flatten();
-        let earlier: Contents = file.and_then(|file| serde_json::from_slice(&file).ok()).unwrap_or_default();
+        let files = task::spawn_blocking(move || log_dirs.read_damage_reports()).await.unwrap_or_default();
+        // A directory that was offline has an outdated file. Within one run, the first file is the newest.
+        let files = files.iter().rev().filter_map(|file| serde_json::from_slice::<Contents>(file).ok());
+        let earlier = files.max_by_key(|file| file.other_disks.broker_epoch).unwrap_or_default();
 
         let image = self.cx.image();
         self.losses.restore(&earlier.losses, |(topic, index)| {
