@@ -139,7 +139,7 @@ pub fn with_port(address: &str) -> String {
     }
 }
 
-/// Makes the kernel drop the unsent bytes of `connection` when it is closed, also by the death of this process.
+/// Makes the kernel drop the unsent bytes of `connection` when it is closed, even by a kill.
 fn reset_at_end(connection: Connection) -> Result<Connection, ConnectError> {
     connection.socket.set_zero_linger().map_err(ConnectError::Io)?;
     Ok(connection)

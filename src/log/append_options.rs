@@ -1,7 +1,7 @@
 //! What the caller of an append says about its batch.
 
 use ketcd_base::types::LeaderEpoch;
-use ketcd_protocol::messages::state_id::StateId;
+use ketcd_protocol::state_id::StateId;
 
 /// The origin of a batch.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

@@ -5,8 +5,8 @@ use std::path::PathBuf;
 use std::sync::Arc;
 
 use ketcd_base::types::{LeaderEpoch, Millis, Offset, ProducerEpoch, ProducerId, TopicName};
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::batch::BatchError;
+use ketcd_protocol::state_id::StateId;
 
 use super::segment::holes::Hole;
 

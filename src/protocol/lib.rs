@@ -11,6 +11,7 @@
 //! | [`apis`] | the versions of each API, and the fields of its request |
 //! | [`guard`] | validating a request against those fields |
 //! | [`codec`], [`messages`] | headers and fields; the messages that ketcd declares itself |
+//! | [`state_id`] | how a request between brokers stays harmless if it arrives late |
 //! | [`error`](mod@error) | Kafka's error codes |
 //!
 //! No function in this crate panics on bytes from a peer or a disk, and none allocates memory according to an
@@ -29,5 +30,6 @@ pub mod error;
 pub mod guard;
 pub mod messages;
 pub mod records;
+pub mod state_id;
 #[cfg(test)]
 mod tests;

@@ -101,7 +101,7 @@ impl Peers {
 }
 
 /// A request to another broker. It may be sent twice, and a copy may arrive at any later time. A request that
-/// could then do harm names the state that it may change ([`ketcd_protocol::messages::state_id`]).
+/// could then do harm names the state that it may change ([`ketcd_protocol::state_id`]).
 pub(super) trait BrokerRequest: Sync {
     type Response: Send;
 

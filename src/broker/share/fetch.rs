@@ -135,8 +135,8 @@ impl Fetch<'_> {
         Ok(Some(source))
     }
 
-    /// Whether a partition may deliver records although its state is not stored. That ends when health reports
-    /// the failure, or when another broker may be delivering the same records.
+    /// Whether a partition may deliver records although its state is not stored. That ends when health
+    /// reports the failure, or when another broker may be delivering the same records.
     fn may_run_ahead(&self, held: &CachedPartition) -> bool {
         let cx = &self.share_groups.cx;
         !cx.may_be_deposed() && held.slot.state_failures.lasting_cause(cx.clock.elapsed()).is_none()

@@ -12,7 +12,7 @@ use ketcd_coordinator::share::ShareKey;
 use ketcd_coordinator::share::progress::Progress;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::{NO_START, ReadState, StateSummary, SummarizeState};
-use ketcd_protocol::messages::state_id::StateId;
+use ketcd_protocol::state_id::StateId;
 use ketcd_replication::fetch_waiter::{GroupWaiter as _, PartitionKey, TopicKey};
 use ketcd_replication::{Acks, Partition};
 use parking_lot::Mutex;

@@ -14,7 +14,7 @@ use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::{
     DeleteState, InitializeState, NO_START, PartitionRequest, ReadState, SummarizeState,
 };
-use ketcd_protocol::messages::state_id::StateId;
+use ketcd_protocol::state_id::StateId;
 use ketcd_replication::Partition;
 
 use super::ShareGroups;

@@ -2,7 +2,7 @@
 //!
 //! A marker for another broker may arrive late, after the producer's next transaction has begun. If both
 //! transactions have the same producer epoch, the marker therefore names the transaction that it may end, as
-//! [`state_id`](ketcd_protocol::messages::state_id) describes.
+//! [`state_id`](ketcd_protocol::state_id) describes.
 
 use std::collections::BTreeMap;
 use std::sync::{Arc, Weak};
@@ -21,11 +21,11 @@ use ketcd_coordinator::transaction::state::Partitions;
 use ketcd_log::{AppendError, AppendOptions, Origin};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::messages::transactions::{
     MarkerResult, MarkerResults, OpenTransaction, TxnMarker, WriteTxnMarkers, WriteTxnMarkersResponse,
 };
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 use ketcd_replication::{Acks, Partition, PartitionError};
 
 use super::Transactions;

@@ -11,8 +11,8 @@ use ketcd_protocol::messages::share_state::{
     DeleteState, InitializeState, LoadedState, NO_START, NOT_CHECKED, PartitionRequest, ReadState,
     StateSummary, SummarizeState, WriteState,
 };
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 
 use super::ShareKey;
 use super::progress::Progress;
@@ -25,7 +25,8 @@ type Context<'a> = runtime::Context<'a, ShareShard>;
 /// The leader epoch of a state that no leader has loaded.
 pub(crate) const NO_LEADER: i32 = -1;
 
-/// The error for a request that names another state than the present one. Its response names the present state.
+/// The error for a request that names another state than the present one. Its response names the present
+/// state.
 pub const OTHER_STATE: ErrorCode = ErrorCode::ConcurrentTransactions;
 
 #[derive(Debug, Clone)]
@@ -194,7 +195,7 @@ impl ShareShard {
         &mut self,
         context: &mut Context<'_>,
         (key, mut asked): (ShareKey, Q),
-        apply: fn(&mut Self, &mut Context<'_>, &ShareKey, &Q) -> Result<Q::Response, ErrorCode>,
+        apply: impl FnOnce(&mut Self, &mut Context<'_>, &ShareKey, &Q) -> Result<Q::Response, ErrorCode>,
     ) -> Q::Response {
         let named = *asked.state();
         let is_admitted = self.state_id(context, &key).admits(named);

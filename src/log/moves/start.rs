@@ -80,7 +80,8 @@ impl Interrupted {
     }
 }
 
-/// Completes one move. Returns the partition and its topic id, or `None` if the copy must not replace the log.
+/// Completes one move. Returns the partition and its topic id, or `None` if the copy must not replace the
+/// log.
 fn finish(
     copy: &Unfinished,
     log_dirs: &[Arc<LogDir>],

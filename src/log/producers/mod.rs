@@ -15,9 +15,9 @@ use std::hash::{BuildHasherDefault, Hasher};
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{LeaderEpoch, Millis, Offset, Producer, ProducerEpoch, ProducerId};
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::batch::BatchHeader;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 use smallvec::SmallVec;
 
 use self::transactions::Change;

@@ -15,5 +15,4 @@ pub mod produce;
 pub mod share_fetch;
 pub mod share_group;
 pub mod share_state;
-pub mod state_id;
 pub mod transactions;

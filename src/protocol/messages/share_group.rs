@@ -6,9 +6,9 @@ use std::sync::Arc;
 use ketcd_base::types::TopicId;
 
 use super::consumer_group::{ConsumerGroupHeartbeatResponse, DescribedAssignment};
-use super::state_id::StateId;
 use crate::codec::message::{api, message};
 use crate::error::ErrorCode;
+use crate::state_id::StateId;
 
 /// A partition, and its new start offset.
 type NewStart = (i32, i64);

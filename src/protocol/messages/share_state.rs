@@ -2,7 +2,7 @@
 //! per partition.
 //!
 //! Between ketcd brokers, the field `state` of a request names the state that the request may change, and the
-//! field `state` of its response names the present state. [`state_id`](super::state_id) explains why.
+//! field `state` of its response names the present state. [`state_id`](crate::state_id) explains why.
 
 use std::sync::Arc;
 
@@ -10,9 +10,9 @@ use kafka_protocol::protocol::Request;
 use ketcd_base::types::TopicId;
 
 use super::share_group::PartitionOutcome;
-use super::state_id::StateId;
 use crate::codec::message::{ResponseFields, api, message};
 use crate::error::ErrorCode;
+use crate::state_id::StateId;
 
 /// The start offset of a partition that the group has not read yet.
 pub const NO_START: i64 = -1;

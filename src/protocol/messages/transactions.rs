@@ -8,12 +8,12 @@ use std::sync::Arc;
 use ketcd_base::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 
 use super::partition_errors::{PartitionError, PartitionErrors};
-use super::state_id::StateId;
 use crate::codec::fields::Kind;
 use crate::codec::message::{Wire, api, message, with_error};
 use crate::codec::reader::{DecodeError, Reader};
 use crate::codec::writer::Writer;
 use crate::error::ErrorCode;
+use crate::state_id::StateId;
 
 /// The value of a field without a producer.
 pub const NO_PRODUCER: Producer = Producer { id: ProducerId(-1), epoch: ProducerEpoch(-1) };

@@ -6,8 +6,8 @@ use ketcd_coordinator::group::command::EndTransaction;
 use ketcd_coordinator::transaction::command::WriteMarkers;
 use ketcd_coordinator::transaction::ends_marker;
 use ketcd_protocol::error::ErrorCode;
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 
 use super::TOPIC;
 use super::network::PartitionId;

@@ -7,8 +7,8 @@ use ketcd_coordinator::group::command::{EndTransaction, TransactionOffsetCommit}
 use ketcd_coordinator::transaction::command::{AddToTransaction, Command};
 use ketcd_log::VerificationGuard;
 use ketcd_protocol::error::ErrorCode;
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::batch::BatchHeader;
+use ketcd_protocol::state_id::StateId;
 use support::Random;
 
 /// The partitions of the simulation.

@@ -22,8 +22,8 @@ pub use ketcd_protocol::messages::partition_errors::{PartitionError, PartitionEr
 pub use ketcd_protocol::messages::share_group::{
     DescribedShareGroup, DescribedShareMember, ShareGroupHeartbeat,
 };
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 pub use visible_topics::VisibleTopics;
 
 /// The name of a group, a member, a static instance or a topic, as a client has sent it. It is cheap to

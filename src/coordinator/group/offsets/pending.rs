@@ -8,8 +8,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{Producer, ProducerEpoch, ProducerId, TopicId};
 use ketcd_protocol::error::ErrorCode;
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 
 use crate::group::command::Name;
 use crate::group::records::OffsetCommitValue;

@@ -1,6 +1,6 @@
 //! Requests that a broker has abandoned and repeated, and whose first copy arrives late.
 
-use ketcd_protocol::messages::state_id::StateId;
+use ketcd_protocol::state_id::StateId;
 
 use super::*;
 use crate::share::shard::OTHER_STATE;

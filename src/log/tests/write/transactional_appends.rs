@@ -4,9 +4,9 @@ use std::sync::Arc;
 
 use ketcd_base::types::{LeaderEpoch, Producer, ProducerEpoch, ProducerId};
 use ketcd_config::TopicConfig;
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::BatchBuilder;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 
 use crate::testing::*;
 use crate::{AppendError, AppendInfo, AppendOptions, Log, Origin, VerificationGuard};

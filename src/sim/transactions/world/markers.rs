@@ -1,7 +1,7 @@
 //! The rounds in which coordinators send markers.
 
 use ketcd_coordinator::transaction::command::Command;
-use ketcd_protocol::messages::state_id::StateId;
+use ketcd_protocol::state_id::StateId;
 
 use super::super::network::{Caller, PartitionId, Request, Response};
 use super::{Event, REQUEST_TIMEOUT_MS, World};

@@ -12,6 +12,7 @@ fn adoption_does_not_take_a_refusal_for_a_broker_without_strays() {
         let settings = vec![
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer".to_owned(),
             "allow.everyone.if.no.acl.found=true".to_owned(),
+            "etcd.insecure=true".to_owned(),
         ];
         let Some(cluster) = cluster(Options { brokers: 2, settings, ..Options::default() }).await else {
             return;

@@ -1,7 +1,7 @@
 //! Offsets that are committed in transactions.
 
-use ketcd_protocol::messages::state_id::StateId;
 use ketcd_protocol::records::marker::EndMarker;
+use ketcd_protocol::state_id::StateId;
 
 use super::world::{World, commit_of, member_commit, producer};
 use super::*;
