@@ -181,10 +181,19 @@ impl<'i> Draft<'i> {
     }
 
     /// Returns the replicas that the running reassignment has added, and that may have all committed records.
-    fn added_copies(&self) -> Vec<BrokerId> {
-        let members = self.state.isr.iter().chain(&self.state.elr);
-        let copies = members.filter(|entry| self.at.image.replica_data(**entry) != ReplicaData::MaybeLost);
-        copies.map(|entry| entry.id).filter(|id| self.state.adding.contains(id)).collect()
+    /// A replica leaves the ISR while its broker restarts. Such a replica counts if `target` has only one
+    /// replica, in which a single damaged batch would otherwise be lost.
+    fn added_copies(&self, target: &[BrokerId]) -> Vec<BrokerId> {
+        let image = self.at.image;
+        let is_member = |id: BrokerId| {
+            let mut members = self.state.isr.iter().chain(&self.state.elr);
+            members.any(|entry| entry.id == id && image.replica_data(*entry) != ReplicaData::MaybeLost)
+        };
+        let may_restart =
+            |id| image.brokers.get(&id).is_none_or(|live| live.stopping) || image.recovers_logs(id);
+
+        let added = self.state.adding.iter().copied();
+        added.filter(|id| is_member(*id) || (target.len() == 1 && may_restart(*id))).collect()
     }
 
     /// Makes `target` the goal of the partition, in place of the goal of a running reassignment. Of the added
@@ -275,14 +284,16 @@ pub fn begin(
     min_insync_replicas: usize,
 ) -> Result<Option<PartitionChange>, ReassignmentError> {
     let mut draft = Draft::new(at, min_insync_replicas)?;
-    let added_copies = draft.added_copies();
+    let added_copies = draft.added_copies(target);
     draft.aim_at(target, &added_copies)?;
 
     let is_in_sync = |id: &BrokerId| {
         let mut entries = draft.state.isr.iter().filter(|entry| entry.id == *id);
         entries.any(|entry| at.image.replica_data(*entry) != ReplicaData::MaybeLost)
     };
-    let removed_copies = draft.state.removing.iter().filter(|id| is_in_sync(id) || added_copies.contains(id));
+    // A single remaining replica is checked even if the others are out of sync, as they are during a restart.
+    let is_copy = |id: &&BrokerId| is_in_sync(id) || added_copies.contains(id) || target.len() == 1;
+    let removed_copies = draft.state.removing.iter().filter(is_copy);
     let leaves_fewer = removed_copies.count() > arriving(&draft.state).count();
     // An error only means that the reassignment cannot complete yet. The controller completes it later.
     draft.complete(if leaves_fewer { Copies::FewerUnchecked } else { Copies::AsMany }).ok();
@@ -309,8 +320,9 @@ pub fn cancel(
     Draft::new(at, min_insync_replicas)?.remove(&state.adding.iter().copied().collect())?;
 
     // A replica that was withdrawn earlier keeps its copy also while its broker restarts.
-    let copies = [draft.added_copies().as_slice(), state.removing.as_slice()].concat();
-    draft.aim_at(&original_replicas(state), &copies)?;
+    let target = original_replicas(state);
+    let copies = [draft.added_copies(&target).as_slice(), state.removing.as_slice()].concat();
+    draft.aim_at(&target, &copies)?;
     Ok(draft.into_change(None, "reassignment cancelled".to_owned()))
 }
 

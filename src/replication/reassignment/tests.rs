@@ -263,6 +263,18 @@ fn repeated_cancellation_neither_keeps_nor_drops_the_added_copy() {
 }
 
 #[test]
+fn single_remaining_replica_is_checked_while_the_other_copy_is_offline() {
+    let moving = image(PartitionImage { isr: entries(&[1]), ..state(&half_moved()).clone() }, &[1, 3]);
+    let pair = image(partition(&[1, 2], &[1]), &[1]);
+    for waiting in [cancelled(&moving, 1), begun(&moving, &[1], 1), begun(&pair, &[1], 1)] {
+        let at = waiting.at(topic_id(), 0);
+        assert_eq!(state(&waiting).replicas, ids(&[1, 2]));
+        assert_eq!(complete(at, 1, CONTROLS), Err(ReassignmentError::NotChecked));
+        assert!(passed_check(&waiting).complete(at, 1, CONTROLS).is_some());
+    }
+}
+
+#[test]
 fn withdrawn_replica_can_become_the_target_again() {
     let done = begun(&cancelled(&half_moved(), 1), &[1, 2], 1);
     assert!(state(&done).replicas == ids(&[1, 2]) && !in_progress(state(&done)));
