@@ -147,10 +147,10 @@ impl Metadata {
         self.0.context.session.note_data_lost();
     }
 
-    /// The epoch of the registration that this broker's id had before the current one, whichever process made
-    /// it. It is 0 if there was none.
-    pub fn previous_broker_epoch(&self) -> BrokerEpoch {
-        BrokerEpoch(self.0.context.session.previous_epoch.load(Ordering::Acquire))
+    /// The epoch of the registration that this broker's id had before the current one. It is 0 if there was
+    /// none, or if that registration is known to have used this broker's disks.
+    pub fn previous_epoch_elsewhere(&self) -> BrokerEpoch {
+        BrokerEpoch(self.0.context.session.previous_epoch_elsewhere.load(Ordering::Acquire))
     }
 
     /// State of etcd's database, at most 30 s old.

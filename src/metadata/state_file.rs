@@ -15,6 +15,7 @@ use ketcd_base::types::{RestoreId, task};
 use ketcd_base::warn;
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
+use uuid::Uuid;
 
 use super::error::MetadataError;
 use super::image::ClusterImage;
@@ -37,6 +38,8 @@ pub struct PersistedSession {
     pub restored_revision: i64,
     /// The lease of the last registration.
     pub lease: i64,
+    /// The process that has sent the last registration from this directory.
+    pub incarnation: Option<Uuid>,
     /// Device and inode of this file's directory: a copy of the directory does not own the lease.
     #[serde(rename = "home")]
     pub directory_identity: (u64, u64),

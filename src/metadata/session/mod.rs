@@ -73,8 +73,8 @@ pub(super) struct Session {
     clock: Clock,
     broker: OnceLock<BrokerId>,
     epoch: AtomicI64,
-    /// See [`super::Metadata::previous_broker_epoch`].
-    pub previous_epoch: AtomicI64,
+    /// See [`super::Metadata::previous_epoch_elsewhere`].
+    pub previous_epoch_elsewhere: AtomicI64,
     lease: AtomicI64,
     /// `create_revision` of this broker's candidate key; 0 if it is not a candidate.
     candidacy: AtomicI64,

@@ -98,10 +98,16 @@ impl Registrar {
             let (lease, granted) = self.connector.grant(self.options.session_ttl).await?;
             self.first = false;
             let id = self.take_node_id().await?;
-            self.state_file.update_soon(move |state| state.lease = lease).await;
             let value = Record::new(self.session.registration.lock().clone());
-            let lost = data_may_be_lost || self.disks_are_older_than(last.as_ref());
             let incarnation = value.value.incarnation;
+            let note = move |state: &mut PersistedSession| {
+                state.lease = lease;
+                state.incarnation = Some(incarnation);
+            };
+            self.state_file.update_soon(note).await;
+            let lost = data_may_be_lost || self.disks_are_older_than(last.as_ref());
+            let elsewhere = last.as_ref().filter(|last| !self.is_from_these_disks(last));
+            let elsewhere = elsewhere.map_or(0, |last| last.mod_revision);
             let last = last.map_or(0, |last| last.mod_revision);
             let txn = builders::register(&self.keys, id, &value, lease, lost, cluster);
             let txn = builders::as_last_registration(txn, &self.keys, id, incarnation, last);
@@ -114,7 +120,7 @@ impl Registrar {
                              replicas catch up again"
                         );
                     }
-                    self.session.previous_epoch.store(last, Ordering::Release);
+                    self.session.previous_epoch_elsewhere.store(elsewhere, Ordering::Release);
                     let deadline = deadline_of(sent, granted);
                     let epoch = BrokerEpoch(revision);
                     info!(broker = %id, broker_epoch = %epoch, ttl_s = granted.as_secs(), "registered");
@@ -141,6 +147,12 @@ impl Registrar {
     async fn last_registration(&self) -> Result<Option<Stored>, MetadataError> {
         let Some(id) = self.node_id else { return Ok(None) };
         Ok(self.connector.read(self.keys.bytes(&Key::BrokerLast(id))).await?.0)
+    }
+
+    /// Whether this process has sent the registration `last`, or the process that used these disks before it.
+    fn is_from_these_disks(&self, last: &Stored) -> bool {
+        let own = [Some(self.options.registration.incarnation), self.last_run.incarnation];
+        last.decode::<BrokerLastValue>().is_ok_and(|last| own.contains(&Some(last.value.incarnation)))
     }
 
     /// Whether the disks are older than the last registration: a restored snapshot, or a copy of disks that

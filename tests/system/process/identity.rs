@@ -145,3 +145,26 @@ async fn records_of_a_second_broker_are_reported_only_if_no_other_replica_was_in
         }
     }
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn broker_that_dies_just_after_its_registration_is_not_taken_for_a_second_broker() {
+    let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
+    let place = directory();
+    let mut broker = Broker::on_etcd(place.path(), &etcd.endpoint(), &["node.id=1"]).started();
+    client::create_topic(&broker.bootstrap(), "t", 1, &[]).await;
+    Producer::new(&broker.bootstrap(), "t", 0, 100).await.send(3).await;
+    assert!(broker.stop().success());
+    let damage = place.path().join("ketcd-damage");
+    let before_registration = std::fs::read(&damage).unwrap();
+
+    // The power fails before the broker has stored its new epoch.
+    broker.start();
+    broker.kill();
+    etcd.revoke_lease_of("/ketcd/ketcd/brokers/live/1").await;
+    std::fs::write(&damage, before_registration).unwrap();
+    std::fs::remove_file(place.path().join("ketcd-run")).unwrap();
+
+    broker.start();
+    assert_eq!(client::read_all(&broker.bootstrap(), "t", 0, 0).await.len(), 3);
+    until_health(&broker, 0, "").await;
+}

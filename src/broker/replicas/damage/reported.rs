@@ -74,7 +74,7 @@ impl Replicas {
     /// registration `me`. Call this before `me` takes part in elections. Only the first call for a
     /// registration visits partitions.
     pub(crate) fn note_registration(&self, image: &ClusterImage, me: ReplicaEntry) {
-        let previous = self.cx.metadata.previous_broker_epoch();
+        let previous = self.cx.metadata.previous_epoch_elsewhere();
         self.reported.other_disks.lock().note_registration(image, me, previous);
     }
 
