@@ -146,12 +146,6 @@ impl LogRestore {
         self.storage.store.is_read_only()
     }
 
-    /// Fails if the backup may have records at the log's next offsets, because the cluster went back to a
-    /// snapshot.
-    pub fn check_not_outdated(&self) -> TierResult {
-        self.storage.store.check_not_outdated()
-    }
-
     pub fn failure(&self) -> Option<TierFailure> {
         self.failure.lock().clone()
     }

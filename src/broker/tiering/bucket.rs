@@ -2,6 +2,7 @@
 //! and empties the folders that topics have given up ([`tiers`]).
 
 use std::ops::ControlFlow;
+use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::info;
@@ -10,7 +11,9 @@ use ketcd_log::{Permit, ReadError, RemovalReason, UNKNOWN_END};
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_metadata::keys::Key;
 use ketcd_metadata::tiers;
-use ketcd_tier::{Bucket as _, Marker, Store, TierError, TierFailure, TierResult, prefix_of_generation};
+use ketcd_tier::{
+    Bucket as _, Marker, RemoteStorage, Store, TierError, TierFailure, TierResult, prefix_of_generation,
+};
 use parking_lot::Mutex;
 
 use super::marker;
@@ -23,7 +26,12 @@ const PAUSE: Duration = Duration::from_secs(1);
 const DELETED_TOGETHER: usize = 2_000;
 
 /// Keeps the last `failure` for health. Makes no call while there is nothing to do.
-pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Option<TierFailure>>) {
+pub(super) async fn run(
+    cx: &BrokerContext,
+    storage: &Arc<RemoteStorage>,
+    failure: &Mutex<Option<TierFailure>>,
+) {
+    let store = &storage.store;
     if store.config().url.is_none() {
         return;
     }
@@ -40,6 +48,10 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, failure: &Mutex<Optio
         if checked.is_none() || checked != marker(&image) {
             outcome = check(cx, store, &image, may_write).await;
             checked = if outcome.is_ok() { marker(&image) } else { None };
+        }
+        if matches!(outcome, Err(TierError::Outdated)) {
+            // After a failure, the next round looks again.
+            let _ = find_topics_with_records(cx, storage).await;
         }
         if may_write && outcome.is_ok() {
             for (topic, generation) in image.tiers_to_empty() {
@@ -83,6 +95,16 @@ async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_writ
         tiers::replace_store_id(entries, before.as_deref(), &new.store_id);
     });
     noted.await.map_err(|_| TierError::NotMarked)
+}
+
+/// Tells the partitions whose topics have a folder in the bucket. Outdated metadata does not show that, if a
+/// topic has become tiered since.
+async fn find_topics_with_records(cx: &BrokerContext, storage: &Arc<RemoteStorage>) -> TierResult {
+    for id in storage.store.topics().await? {
+        let held = cx.partitions.topic_by_id(id);
+        held.iter().flat_map(|held| held.partitions()).for_each(|it| it.note_records_in_bucket(storage));
+    }
+    Ok(())
 }
 
 /// Deletes the objects of a topic's generations before `generation`. The work is done when a later call finds

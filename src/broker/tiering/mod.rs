@@ -44,7 +44,7 @@ impl Tiering {
                 let failure = Default::default();
                 let both = async {
                     tokio::join!(
-                        bucket::run(&cx, &shared.store, &failure),
+                        bucket::run(&cx, &shared, &failure),
                         health::run(&cx, &shared.store, &failure)
                     )
                 };
@@ -119,6 +119,7 @@ impl Tiering {
             if partition.log_restore().is_none_or(|restore| restore.end != end) {
                 let folder = backup::log_folder(&image.cluster_id, topic.id, index);
                 partition.set_log_restore(LogRestore::new(Arc::clone(self.storage()), folder, end));
+                partition.note_records_in_bucket(self.storage());
             }
         }
     }

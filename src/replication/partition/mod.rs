@@ -48,7 +48,7 @@ use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{BrokerId, Clock, LeaderEpoch, Offset, PartitionEpoch, TopicId, TopicPartition};
 use ketcd_log::{AppendInfo, Log};
 use ketcd_tier::log_backup::LogRestore;
-use ketcd_tier::{Tier, TierLeader};
+use ketcd_tier::{RemoteStorage, Tier, TierLeader};
 pub use losses::{Losses, LossesSnapshot};
 use parking_lot::{Mutex, RwLock};
 pub use reading::Source;
@@ -137,6 +137,8 @@ pub struct Partition {
     has_grown: AtomicBool,
     /// The backup in the bucket from which a new leader may have to complete its log.
     log_restore: ArcSwapOption<LogRestore>,
+    /// See [`Partition::note_records_in_bucket`].
+    bucket_with_records: ArcSwapOption<RemoteStorage>,
     clock: Clock,
     /// The assigned role. Its lock is called the *role lock*.
     ///
@@ -307,6 +309,7 @@ impl Partition {
                 has_had_tier: AtomicBool::new(false),
                 has_grown: AtomicBool::new(false),
                 log_restore: ArcSwapOption::empty(),
+                bucket_with_records: ArcSwapOption::empty(),
                 clock,
                 assigned: RwLock::new(Assigned {
                     role: Role::NotLeader { leader: None, epoch: LeaderEpoch(-1) },

@@ -22,7 +22,7 @@ use ketcd_metadata::image::{ClusterImage, ReplicaEntry};
 use ketcd_metadata::txn::partitions::PartitionChange;
 use ketcd_tier::fence::Expected;
 use ketcd_tier::plan::{self, Comparison};
-use ketcd_tier::{Leadership, Listener, Manifest, Term, Tier, TierError, TierLeader};
+use ketcd_tier::{Leadership, Listener, Manifest, RemoteStorage, Term, Tier, TierError, TierLeader};
 
 use super::{ActiveRole, Applied, Partition, PartitionError, Start};
 use crate::tiered;
@@ -216,12 +216,18 @@ impl Partition {
         }
     }
 
+    /// Notes that the bucket may have records of this partition, even if the metadata gives it no tier. The
+    /// partition then refuses appends while the bucket has later metadata than the cluster (rule R6).
+    pub fn note_records_in_bucket(&self, storage: &Arc<RemoteStorage>) {
+        self.bucket_with_records.store(Some(Arc::clone(storage)));
+    }
+
     /// Returns whether the leader may append now, or has to wait for [`Partition::admitted_by_bucket`]. Fails
     /// if the bucket may have used the next offsets (rule R6).
     #[inline]
     pub(super) fn is_admitted_by_bucket(&self) -> Result<bool, PartitionError> {
-        if let Some(restore) = &*self.log_restore.load() {
-            restore.check_not_outdated()?;
+        if let Some(storage) = &*self.bucket_with_records.load() {
+            storage.store.check_not_outdated()?;
         }
         if !self.has_had_tier.load(Ordering::Acquire) {
             return Ok(true);

@@ -243,6 +243,12 @@ impl Store {
         Ok(listed.await.map_err(no_bucket)?.common_prefixes.into_iter().map(String::from).collect())
     }
 
+    /// The topics that have a folder in the bucket.
+    pub async fn topics(&self) -> TierResult<Vec<TopicId>> {
+        let folders = self.folders("topics").await?;
+        Ok(folders.iter().filter_map(|folder| folder.rsplit('/').next()?.parse().ok()).collect())
+    }
+
     /// Returns fewer bytes if the object ends before the range does.
     pub async fn get_range(&self, name: &str, range: Range<u64>) -> TierResult<Bytes> {
         let read = self.call(name, |store, path| async move {

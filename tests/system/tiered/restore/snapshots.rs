@@ -116,6 +116,39 @@ async fn restored_broker_takes_no_record_at_an_offset_that_the_bucket_has_used()
 }
 
 #[tokio::test(flavor = "multi_thread")]
+async fn topic_that_became_tiered_after_the_snapshot_is_refused_too_and_an_untiered_one_is_not() {
+    let root = directory();
+    let [data, snapshot, bucket] = ["data", "snapshot", "bucket"].map(|name| root.path().join(name));
+    std::fs::create_dir(&bucket).unwrap();
+    let mut broker =
+        Broker::dev(&data, &["--set", &format!("remote.storage.url=file://{}", bucket.display())]);
+    broker.add_settings(&["remote.log.manager.task.interval.ms=100"]);
+    broker.start();
+    for topic in ["t", "untiered"] {
+        client::create_topic(&broker.bootstrap(), topic, 1, &[]).await;
+    }
+    eventually_blocking("the bucket has a backup", || bucket.join("backup").exists());
+    broker.stop();
+    copy_directory(&data, &snapshot);
+
+    broker.start();
+    let partition = Partition { brokers: vec![broker.bootstrap()], topic: "t".to_owned(), index: 0 };
+    partition.configure(&topic_settings(&[])).await;
+    partition.write(0..7).await;
+    partition.until_local_start(6).await;
+    client::create_topic(&broker.bootstrap(), "later", 1, &[]).await;
+    let mut old = RolledBack { broker, partition, root };
+    eventually_blocking("the bucket has the topic", || old.restore("URL").stderr.contains("topic later"));
+    old.broker.stop();
+    std::fs::remove_dir_all(&data).unwrap();
+    std::fs::rename(snapshot, &data).unwrap();
+
+    old.start_until_outdated();
+    old.assert_refuses_records("the bucket has later metadata").await;
+    client::produce_values(&mut old.partition.leader().await, "untiered", 0, &["0"]).await;
+}
+
+#[tokio::test(flavor = "multi_thread")]
 async fn restored_log_takes_no_record_although_the_bucket_has_no_later_metadata() {
     let mut old = RolledBack::new().await;
     std::fs::remove_dir_all(old.bucket().join("backup")).unwrap();
