@@ -51,7 +51,7 @@ pub(super) async fn run(
         }
         if matches!(outcome, Err(TierError::Outdated)) {
             // After a failure, the next round looks again.
-            let _ = find_topics_with_records(cx, storage).await;
+            let _ = find_topics_tiered_since(cx, storage, &image).await;
         }
         if may_write && outcome.is_ok() {
             for (topic, generation) in image.tiers_to_empty() {
@@ -97,12 +97,20 @@ async fn check(cx: &BrokerContext, store: &Store, image: &ClusterImage, may_writ
     noted.await.map_err(|_| TierError::NotMarked)
 }
 
-/// Tells the partitions whose topics have a folder in the bucket. Outdated metadata does not show that, if a
-/// topic has become tiered since.
-async fn find_topics_with_records(cx: &BrokerContext, storage: &Arc<RemoteStorage>) -> TierResult {
+/// Finds the topics that have records in the bucket although the outdated `image` gives them no tier, and
+/// tells their partitions. A generation that a topic has given up does not count.
+async fn find_topics_tiered_since(
+    cx: &BrokerContext,
+    storage: &Arc<RemoteStorage>,
+    image: &ClusterImage,
+) -> TierResult {
     for id in storage.store.topics().await? {
-        let held = cx.partitions.topic_by_id(id);
-        held.iter().flat_map(|held| held.partitions()).for_each(|it| it.note_records_in_bucket(storage));
+        let Some(held) = cx.partitions.topic_by_id(id) else { continue };
+        if !held.config().remote_storage_enable
+            && storage.store.generations(id).await?.iter().any(|found| *found >= image.tier_generation(id))
+        {
+            held.partitions().for_each(|partition| partition.note_records_in_bucket(storage));
+        }
     }
     Ok(())
 }

@@ -245,7 +245,16 @@ impl Store {
 
     /// The topics that have a folder in the bucket.
     pub async fn topics(&self) -> TierResult<Vec<TopicId>> {
-        let folders = self.folders("topics").await?;
+        self.parsed_folders("topics").await
+    }
+
+    /// The generations of a topic's tier that have a folder in the bucket.
+    pub async fn generations(&self, topic: TopicId) -> TierResult<Vec<u32>> {
+        self.parsed_folders(&format!("topics/{topic}")).await
+    }
+
+    async fn parsed_folders<T: std::str::FromStr>(&self, prefix: &str) -> TierResult<Vec<T>> {
+        let folders = self.folders(prefix).await?;
         Ok(folders.iter().filter_map(|folder| folder.rsplit('/').next()?.parse().ok()).collect())
     }
 
