@@ -88,7 +88,7 @@ impl Admin {
         outcomes.into_iter().map(|outcome| outcome.map(drop)).collect()
     }
 
-    /// The requests whose preferred replica has damaged records that the leader can serve.
+    /// The requests whose preferred replica has, or may have, damaged records that the leader can serve.
     pub async fn with_damaged_preferred(&self, requests: &[ElectionRequest]) -> BTreeSet<ElectionRequest> {
         let image = self.cx.image();
         let id_of = |request: &ElectionRequest| Some((image.topic(&request.topic)?.id, request.partition));
@@ -178,8 +178,8 @@ fn not_needed() -> ApiError {
 }
 
 fn preferred_is_damaged() -> ApiError {
-    let message =
-        "the preferred replica has damaged records: wait until `ketcd cluster health` no longer reports them";
+    let message = "the preferred replica has damaged records, or its broker does not answer: see `ketcd cluster \
+                   health`";
     ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
 }
 

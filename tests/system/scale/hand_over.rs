@@ -2,10 +2,8 @@
 
 use std::time::Instant;
 
-use harness::client::{self, UniformTopic, assigned_topic, batch, named, produce_request};
-use harness::{REQUEST_TIMEOUT, eventually};
-use ketcd::client::messages::ElectLeadersRequest;
-use ketcd::client::messages::elect_leaders_request::TopicPartitions;
+use harness::client::{self, UniformTopic, assigned_topic, batch, produce_request};
+use ketcd::protocol::error::ErrorCode;
 
 use super::node::{LARGE_RECORD, Node};
 use super::run::{at_two_sizes, extrapolate, print_time};
@@ -23,7 +21,7 @@ const SETTINGS: [&str; 3] = [
 #[test]
 fn truncation_after_a_hand_over_reads_only_the_end_of_the_log() {
     at_two_sizes(10, "MiB in the log", async |run| {
-        // The first broker becomes the controller, and so can elect the second while that is frozen.
+        // The first broker becomes the controller, so the cluster has one while the second is frozen.
         let interim = Node::start(run, &SETTINGS);
         client::until(&[interim.broker.bootstrap()], TOPIC, "a controller", |view| view.controller == 1)
             .await;
@@ -44,7 +42,7 @@ fn truncation_after_a_hand_over_reads_only_the_end_of_the_log() {
         let lines = interim.broker.line_count();
         preferred.broker.freeze();
         write_uncommitted(&interim).await;
-        elect_preferred(&interim).await;
+        hand_over_to_second(&interim).await;
 
         let begun = Instant::now();
         preferred.broker.thaw();
@@ -75,18 +73,13 @@ async fn write_uncommitted(leader: &Node) {
     }
 }
 
-async fn elect_preferred(controller: &Node) {
-    let partitions = TopicPartitions::default().with_topic(named(TOPIC)).with_partitions(vec![0]);
-    let request = ElectLeadersRequest::default()
-        .with_timeout_ms(REQUEST_TIMEOUT.as_millis() as i32)
-        .with_topic_partitions(Some(vec![partitions]));
+/// Drains broker 1. An election would not choose broker 2, which cannot report its damage while it is frozen.
+async fn hand_over_to_second(first: &Node) {
+    let address = first.broker.bootstrap();
+    let drained = client::alter_config(&address, (client::BROKER, "1"), "ketcd.draining", Some("true")).await;
+    assert_eq!(drained.unwrap().0, ErrorCode::None);
 
-    let mut peer = controller.broker.peer().await;
-    eventually("broker 2 leads", async || {
-        peer.call(&request).await.unwrap();
-        client::ask_on(&mut peer, TOPIC).await.unwrap().led_by(2) == [0]
-    })
-    .await;
+    client::until(&[address], TOPIC, "broker 2 leads", |view| view.led_by(2) == [0]).await;
     // The former leader must have taken its new role before the next fetch arrives.
-    controller.broker.wait_until_asleep();
+    first.broker.wait_until_asleep();
 }

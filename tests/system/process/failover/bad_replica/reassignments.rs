@@ -4,6 +4,8 @@ use std::fs;
 
 use harness::program::ketcd;
 use harness::{client, directory, eventually};
+use ketcd::client::messages::ElectLeadersRequest;
+use ketcd::client::messages::elect_leaders_request::TopicPartitions;
 
 use super::{Brokers, RECORDS, consume, value_of};
 
@@ -153,6 +155,24 @@ async fn preferred_election_skips_a_damaged_replica_until_it_is_repaired() {
     brokers.until_command("cluster health", 0, "").await;
     brokers.until_command("cluster elect t", 0, "").await;
     brokers.until("t", "broker 1 leads", |view| view.led_by(1) == [0]).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn preferred_election_skips_a_replica_whose_broker_does_not_answer() {
+    let Some(brokers) = Brokers::start(&[]).await else { return };
+    let controller = brokers.until("t", "a controller", |view| view.controller > 0).await.controller;
+    let preferred = controller % 3 + 1;
+    brokers.create_topic(controller, "t", &[&[preferred, controller]], &[]).await;
+    brokers.until_command(&format!("cluster drain {preferred} --wait"), 0, "").await;
+    brokers.until_command(&format!("cluster drain {preferred} --undo"), 0, "").await;
+    brokers.node(preferred).wait_for_line(0, "no longer draining");
+    brokers.node(preferred).freeze();
+
+    let partitions = TopicPartitions::default().with_topic(client::named("t")).with_partitions(vec![0]);
+    let request = ElectLeadersRequest::default().with_topic_partitions(Some(vec![partitions]));
+    let response = brokers.node(controller).peer().await.call(&request).await.unwrap();
+    let result = &response.replica_election_results[0].partition_result[0];
+    assert!(result.error_message.as_deref().is_some_and(|why| why.contains("does not answer")), "{result:?}");
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
