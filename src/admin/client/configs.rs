@@ -74,7 +74,14 @@ impl Cluster {
         report: &Report<Vec<T>>,
         what: &str,
     ) -> Outcome<Vec<T>> {
-        let entry = self.broker(broker).await?.broker_config_entry(broker, report.name).await?;
+        let entry = match self.broker(broker).await?.broker_config_entry(broker, report.name).await {
+            Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
+                return Err(
+                    Error::from(error).help("this needs the DescribeConfigs permission on the cluster")
+                );
+            }
+            entry => entry?,
+        };
         let entry = entry.ok_or_else(|| {
             Error::failure(format!("broker {broker} does not list {what}"))
                 .help("this needs a broker of ketcd")
