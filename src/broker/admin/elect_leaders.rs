@@ -178,8 +178,8 @@ fn not_needed() -> ApiError {
 }
 
 fn preferred_is_damaged() -> ApiError {
-    let message = "the preferred replica has damaged records, or its broker does not answer: see `ketcd cluster \
-                   health`";
+    let message = "the preferred replica has damaged records, or its broker does not answer: see \
+                   `ketcd cluster health`";
     ApiError::new(ErrorCode::PreferredLeaderNotAvailable, message)
 }
 
