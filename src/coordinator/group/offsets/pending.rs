@@ -78,7 +78,7 @@ impl<V, const COUNT: usize> Recent<V, COUNT> {
 impl Pending {
     /// Returns `None` if the producer's transaction is known to be ongoing (rule T2), else the number of the
     /// verification that is needed. A positive result counts only if no marker came in between: otherwise a
-    /// delayed commit would open a transaction that never ends.
+    /// delayed commit would open a transaction that never ends, or become part of the next one.
     ///
     /// Errors: INVALID_PRODUCER_EPOCH if a newer epoch of the producer has an open transaction.
     pub(super) fn verify(
@@ -88,7 +88,7 @@ impl Pending {
     ) -> Result<Option<u64>, ErrorCode> {
         match self.open.get(&producer.id) {
             Some(open) if producer.epoch < open.epoch => return Err(ErrorCode::InvalidProducerEpoch),
-            Some(open) if producer.epoch == open.epoch => return Ok(None),
+            Some(open) if producer.epoch == open.epoch && verification.is_none() => return Ok(None),
             _ => {}
         }
         let known = self.verifying.get(producer.id).filter(|(epoch, _)| *epoch == producer.epoch);

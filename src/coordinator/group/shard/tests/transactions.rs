@@ -37,6 +37,20 @@ fn marker_with_new_epoch(producer: Producer) -> EndTransaction {
 }
 
 #[test]
+fn late_verification_adds_no_offsets_to_the_next_transaction() {
+    let mut world = World::default();
+    let producer = producer(7, 0);
+    let late = needed(&mut world, producer, None);
+    assert_eq!(world.commit_in_transaction(producer, commit_of("g", 5)), ErrorCode::None);
+    assert_eq!(world.end_transaction(producer, false), ErrorCode::None);
+    assert_eq!(world.commit_in_transaction(producer, commit_of("g", 1)), ErrorCode::None);
+
+    assert!(needed(&mut world, producer, late).is_some());
+    assert_eq!(world.end_transaction(producer, true), ErrorCode::None);
+    assert_eq!(world.committed("g"), 1);
+}
+
+#[test]
 fn offsets_of_a_transaction_count_from_its_commit_marker_on() {
     let mut world = World::default();
     assert_eq!(world.commit(commit_of("g", 1)), ErrorCode::None);
