@@ -234,7 +234,12 @@ impl Client {
             Some(Step::End | Step::Init { .. }) => END_TXN_TIMEOUTS_MAX,
             _ => TIMEOUTS_MAX,
         };
-        if self.timeouts < most { NextAction::Retry } else { self.gives_up() }
+        if self.timeouts < most {
+            return NextAction::Retry;
+        }
+        // An answer that still arrives must not count for the next step.
+        self.attempt += 1;
+        self.gives_up()
     }
 
     /// Aborts the transaction. If it does not end, the producer continues with another epoch, and only an
