@@ -12,12 +12,6 @@ use ketcd_base::types::BrokerId;
 use ketcd_metadata::image::PartitionImage;
 use ketcd_metadata::keys::{OriginalAssignment, Substitute};
 
-/// Returns the replicas that a partition had before its running reassignment, or all its replicas if no
-/// reassignment is running.
-pub fn original_replicas(state: &PartitionImage) -> Vec<BrokerId> {
-    state.replicas.iter().copied().filter(|id| !state.adding.contains(id)).collect()
-}
-
 /// Returns the replicas that a partition will have after its running reassignment, or all its replicas if no
 /// reassignment is running.
 pub fn target_replicas(state: &PartitionImage) -> Vec<BrokerId> {
@@ -36,7 +30,7 @@ pub fn displaced(
     target: Option<&[BrokerId]>,
     is_unasked: impl Fn(BrokerId) -> bool,
 ) -> Option<Box<OriginalAssignment>> {
-    let original = original_replicas(before);
+    let original = before.original_replicas();
     let present = target_replicas(before);
     let mut substitutes: BTreeSet<_> =
         before.substitutes(&original).chain(before.substitutes(&present)).collect();

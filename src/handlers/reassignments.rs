@@ -21,7 +21,6 @@ use kafka_protocol::messages::{
 use ketcd_base::types::{BrokerId, MaybeFuture};
 use ketcd_broker::admin::reassignments::{Reassign, ongoing};
 use ketcd_metadata::image::TopicImage;
-use ketcd_replication::reassignment;
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, AsyncApi, RequestContext, Versions};
@@ -106,7 +105,7 @@ fn moving(topic: &TopicImage, wanted: impl Fn(i32) -> bool) -> Option<OngoingTop
         OngoingPartitionReassignment::default()
             .with_partition_index(index)
             .with_replicas(broker_ids(state.replicas.iter().copied()))
-            .with_adding_replicas(broker_ids(reassignment::arriving(state)))
+            .with_adding_replicas(broker_ids(state.arriving()))
             .with_removing_replicas(broker_ids(state.removing.iter().copied()))
     });
     let partitions: Vec<_> = partitions.collect();

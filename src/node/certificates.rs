@@ -158,7 +158,7 @@ pub fn follow(
     }
 }
 
-/// The certificates of the broker itself, and those of its connections to etcd.
+/// The certificates of the broker itself, and the certificates of its connections to etcd.
 fn all_in_use(security: &Security, cx: &BrokerContext) -> Vec<InUse> {
     let EtcdCertificates { members, client } = cx.metadata.etcd_certificates();
     let members = members.into_iter().map(|(endpoint, certificate)| InUse {

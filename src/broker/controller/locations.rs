@@ -5,7 +5,6 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use ketcd_controller::locations::Locations;
-use ketcd_controller::substitutes::original_replicas;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, SelectedTopics, TopicImage};
 
 use super::balance::members;
@@ -55,13 +54,13 @@ impl Selection {
 
 /// Whether replicas share a rack needlessly. One that is being added does not count: it lacks records.
 pub(crate) fn shares_rack(locations: &Locations, state: &PartitionImage) -> bool {
-    locations.share_rack_needlessly(&original_replicas(state))
+    locations.share_rack_needlessly(&state.original_replicas())
 }
 
 /// Whether replicas share a node needlessly. A replica that is being added does not count, because it lacks
 /// records.
 pub(crate) fn shares_node(locations: &Locations, state: &PartitionImage) -> bool {
-    locations.moves_to_other_nodes(&original_replicas(state)).next().is_some()
+    locations.moves_to_other_nodes(&state.original_replicas()).next().is_some()
 }
 
 /// Whether the replica of a substitute can move back, or is moving.
@@ -69,7 +68,7 @@ pub(super) fn moves_back(locations: &Locations, state: &PartitionImage) -> bool 
     if state.displaced.is_none() {
         return false;
     }
-    let replicas = original_replicas(state);
+    let replicas = state.original_replicas();
     state.substitutes(&replicas).any(|one| {
         state.removing.contains(&one.id) || locations.return_targets(&replicas, one).next().is_some()
     })

@@ -7,7 +7,7 @@ use ketcd_base::types::{BrokerId, LeaderEpoch, Millis};
 use ketcd_client::reports::{AuditEntry, PartitionReport, ReplicaReport};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry, TopicImage};
 use ketcd_metadata::keys::AuditValue;
-use ketcd_replication::{election, members, reassignment};
+use ketcd_replication::{election, members};
 
 /// Maximum number of entries from the audit trail.
 const AUDIT_MAX: usize = 10;
@@ -43,7 +43,7 @@ pub fn report(
         leader_epoch: state.leader_epoch.get(),
         partition_epoch: state.partition_epoch.get(),
         why: last_change(image, topic, state).to_owned(),
-        adding: reassignment::arriving(state).map(BrokerId::get).collect(),
+        adding: state.arriving().map(BrokerId::get).collect(),
         removing: ids(&state.removing),
         last_known_leader: state.last_known_leader.map(BrokerId::get),
         recovering: state.recovering,

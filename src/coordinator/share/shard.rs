@@ -130,7 +130,7 @@ impl Shard for ShareShard {
             Command::Write(asked) => Response::Write(self.change(context, asked, Self::write)),
             Command::Delete((key, asked)) => {
                 // A deletion that finds nothing harms nothing, so it need not name a state.
-                let state = asked.state.filter(|_| self.states.contains_key(&key));
+                let state = if self.states.contains_key(&key) { asked.state } else { None };
                 Response::Delete(self.change(context, (key, DeleteState { state, ..asked }), Self::delete))
             }
             Command::Summarize((key, asked)) => {
@@ -199,9 +199,9 @@ impl ShareShard {
     ) -> Q::Response {
         let named = *asked.state();
         let is_admitted = self.state_id(context, &key).admits(named);
-        let done = if is_admitted { apply(self, context, &key, &asked) } else { Err(OTHER_STATE) };
+        let applied = if is_admitted { apply(self, context, &key, &asked) } else { Err(OTHER_STATE) };
 
-        let mut response = done.unwrap_or_else(|error| asked.refused(error));
+        let mut response = applied.unwrap_or_else(|error| asked.refused(error));
         *Q::state_after(&mut response) = named.map(|_| self.state_id(context, &key));
         response
     }

@@ -117,8 +117,11 @@ impl Log {
             let later = segments.iter().filter(|it| (from..end.get()).contains(&it.base_offset()));
             for segment in later.filter(|it| it.size_bytes() > 0) {
                 let scan = log.replay_before(segment, end.get(), &mut producers).map_err(failed)?;
-                if let Some(reason) = scan.stopped_by.filter(|_| scan.end.offset < end.get()) {
-                    let (segment, position) = (offset(segment.base_offset()), scan.end.position);
+                if let Some(reason) = scan.stopped_by
+                    && scan.end.offset < end.get()
+                {
+                    let segment = offset(segment.base_offset());
+                    let position = scan.end.position;
                     return Err(ReadError::Damaged { segment, position, reason: reason.into() });
                 }
             }
@@ -158,7 +161,7 @@ impl Log {
 
         scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
             if header.base_offset < end {
-                let body = batch.get(BATCH_HEADER_BYTES..).filter(|_| header.is_control());
+                let body = if header.is_control() { batch.get(BATCH_HEADER_BYTES..) } else { None };
                 producers.replay(header, body.and_then(|body| EndMarker::read(header, body)), now);
             }
         })

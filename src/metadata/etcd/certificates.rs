@@ -1,8 +1,8 @@
 //! Finds out when the certificates expire that the connections to etcd need.
 //!
-//! An open connection outlasts its certificates, and etcd reads its files anew for each handshake. So the
-//! broker's own connections show neither an expiry nor a renewal, and each check makes a new handshake with
-//! every member.
+//! An open connection stays open after its certificates expire, and etcd reads its certificate files again
+//! for each handshake. So the broker's own connections show neither an expiry nor a renewal, and each check
+//! makes a new handshake with every member.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -137,16 +137,14 @@ fn topics(image: &ClusterImage, directories: &Directories, records: &mut Vec<Met
                 directories.get(&(topic.id, index, *broker)).copied().unwrap_or(UNKNOWN_DIRECTORY)
             };
             let in_sync = |entries: &[ReplicaEntry]| entries.iter().map(|entry| entry.id.get()).collect();
-            // Kafka would never complete a reassignment that both adds and removes a replica.
-            let mut adding = partition.adding.clone();
-            adding.retain(|id| !partition.removing.contains(id));
             records.push(MetadataRecord::Partition(Partition {
                 partition_id: index,
                 topic_id: topic.id,
                 replicas: ids(&partition.replicas),
                 isr: in_sync(&partition.isr),
                 removing_replicas: ids(&partition.removing),
-                adding_replicas: ids(&adding),
+                // Kafka would never complete a reassignment that both adds and removes a replica.
+                adding_replicas: partition.arriving().map(|id| id.get()).collect(),
                 // The controller elects one when the brokers have registered.
                 leader: -1,
                 leader_recovery_state: i8::from(partition.recovering),

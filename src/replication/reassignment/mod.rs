@@ -80,17 +80,6 @@ pub fn in_progress(state: &PartitionImage) -> bool {
     !state.adding.is_empty() || !state.removing.is_empty()
 }
 
-/// Returns the replicas that the partition had before its running reassignment.
-fn original_replicas(state: &PartitionImage) -> Vec<BrokerId> {
-    state.replicas.iter().copied().filter(|id| !state.adding.contains(id)).collect()
-}
-
-/// Returns the replicas that a running reassignment adds and will keep, that is, without those that were
-/// withdrawn.
-pub fn arriving(state: &PartitionImage) -> impl Iterator<Item = BrokerId> {
-    state.adding.iter().copied().filter(|id| !state.removing.contains(id))
-}
-
 /// Whether the completion of a reassignment leaves fewer copies of the records, and whether that was checked.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum Copies {
@@ -199,7 +188,7 @@ impl<'i> Draft<'i> {
     /// Makes `target` the goal of the partition, in place of the goal of a running reassignment. Of the added
     /// replicas that are not in `target`, those in `copies` are withdrawn, and the others are removed.
     fn aim_at(&mut self, target: &[BrokerId], copies: &[BrokerId]) -> Result<(), ReassignmentError> {
-        let origin = original_replicas(&self.state);
+        let origin = self.state.original_replicas();
         let unwanted = self.state.adding.iter().copied().filter(|id| !target.contains(id));
         let (withdrawn, incomplete): (BTreeSet<_>, BTreeSet<_>) =
             unwanted.partition(|id| copies.contains(id));
@@ -294,7 +283,7 @@ pub fn begin(
     // A single remaining replica is checked even if the others are out of sync, as they are during a restart.
     let is_copy = |id: &&BrokerId| is_in_sync(id) || added_copies.contains(id) || target.len() == 1;
     let removed_copies = draft.state.removing.iter().filter(is_copy);
-    let leaves_fewer = removed_copies.count() > arriving(&draft.state).count();
+    let leaves_fewer = removed_copies.count() > draft.state.arriving().count();
     // An error only means that the reassignment cannot complete yet. The controller completes it later.
     draft.complete(if leaves_fewer { Copies::FewerUnchecked } else { Copies::AsMany }).ok();
 
@@ -320,7 +309,7 @@ pub fn cancel(
     Draft::new(at, min_insync_replicas)?.remove(&state.adding.iter().copied().collect())?;
 
     // A replica that was withdrawn earlier keeps its copy also while its broker restarts.
-    let target = original_replicas(state);
+    let target = state.original_replicas();
     let copies = [draft.added_copies(&target).as_slice(), state.removing.as_slice()].concat();
     draft.aim_at(&target, &copies)?;
     Ok(draft.into_change(None, "reassignment cancelled".to_owned()))
@@ -339,7 +328,7 @@ pub fn complete(
     // Unlike `begin`, this also counts the leaving replicas that are out of sync. Otherwise a good copy would
     // be removed without a check while its broker restarts.
     let copies =
-        if state.removing.len() > arriving(state).count() { Copies::FewerUnchecked } else { Copies::AsMany };
+        if state.removing.len() > state.arriving().count() { Copies::FewerUnchecked } else { Copies::AsMany };
     complete_with(at, min_insync_replicas, sender, copies)
 }
 

@@ -93,7 +93,8 @@ pub(super) async fn replace(
     // objects, which finds them.
     fence.request_listing();
     let version = fence.next_version();
-    let (prefix, manifest) = (fence.prefix(), fence.wanted());
+    let prefix = fence.prefix();
+    let manifest = fence.wanted();
     let listed = manifest.remote_segments_from(old.start).next();
     let whole = listed.filter(|listed| listed.version == old.version).unwrap_or(old);
 

@@ -92,7 +92,7 @@ impl Walk {
 
     /// The offset at which the walk has to go on, if it lacks markers.
     fn wanted_offset(&self) -> Option<Offset> {
-        Offset::new(self.next).filter(|_| !self.open.is_empty())
+        if self.open.is_empty() { None } else { Offset::new(self.next) }
     }
 
     pub fn finish(mut self) -> Outcomes {

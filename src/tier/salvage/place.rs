@@ -91,8 +91,9 @@ impl Stretch {
 
     /// Returns the base offset of each batch of `run`, or `None` for a batch that is given up.
     fn offsets_of(&self, run: &Run, room: &Room, epochs: &Epochs) -> Vec<Option<i64>> {
-        let Some(uploaded) = self.crc32c.filter(|_| run.bytes.len() == self.bytes.len()) else {
-            return by_votes(run, room, false);
+        let uploaded = match self.crc32c {
+            Some(uploaded) if run.bytes.len() == self.bytes.len() => uploaded,
+            _ => return by_votes(run, room, false),
         };
 
         // All batches are there, so the checksum of the block can prove their offsets.
@@ -181,7 +182,10 @@ fn by_votes(run: &Run, room: &Room, has_wrong_offset: bool) -> Vec<Option<i64>> 
 
     // Several batches of which none has a possible offset come from another object.
     let is_foreign = kept.is_empty() && run.batches.len() > 1;
-    if let Some(start) = all.first().filter(|_| groups == 1 && !is_foreign) {
+    if groups == 1
+        && !is_foreign
+        && let Some(start) = all.first()
+    {
         let fits = room.offsets.start <= latest_start;
         return distances(run).map(|distance| fits.then_some(start + distance)).collect();
     }

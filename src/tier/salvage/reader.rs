@@ -44,7 +44,8 @@ impl<'a> Reader<'a> {
             store.check().await?;
         }
 
-        let blocks = meta.filter(|_| size_bytes == remote_segment.size_bytes).map(|it| it.blocks.into_iter());
+        let has_its_size = size_bytes == remote_segment.size_bytes;
+        let blocks = if has_its_size { meta.map(|it| it.blocks.into_iter()) } else { None };
         let offset = remote_segment.start.get();
         Ok(Self { store, name, epochs, remote_segment, size_bytes, blocks, position: 0, offset })
     }

@@ -24,7 +24,7 @@ use ketcd_controller::balance::{BrokerPolicy, Member, Move, PartitionAssignment}
 use ketcd_controller::housekeeping::{REMOVED, configured_brokers, is_marked_removed};
 use ketcd_controller::kept_logs;
 use ketcd_controller::plan::is_imbalanced;
-use ketcd_controller::substitutes::{displaced, original_replicas, target_replicas};
+use ketcd_controller::substitutes::{displaced, target_replicas};
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity, PartitionImage, TopicImage};
 use ketcd_replication::{election, reassignment};
@@ -369,7 +369,7 @@ async fn clear_removed(cx: &BrokerContext, image: &ClusterImage) {
 fn under_way(image: &ClusterImage) -> usize {
     let goes_on = |state: &PartitionImage| {
         election::leader_now(image, state).is_some()
-            && reassignment::arriving(state).all(|id| takes_records(image, id))
+            && state.arriving().all(|id| takes_records(image, id))
             && !waits_for_others(state)
     };
     image.partitions().filter(|(_, _, state)| reassignment::in_progress(state) && goes_on(state)).count()
@@ -384,7 +384,7 @@ fn takes_records(image: &ClusterImage, id: BrokerId) -> bool {
 fn waits_for_others(state: &PartitionImage) -> bool {
     let is_in_sync = |id: &BrokerId| state.isr.iter().any(|entry| entry.id == *id);
     reassignment::in_progress(state)
-        && reassignment::arriving(state).all(|id| is_in_sync(&id))
+        && state.arriving().all(|id| is_in_sync(&id))
         && !target_replicas(state).iter().all(is_in_sync)
 }
 
@@ -396,7 +396,7 @@ fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Rea
         .partitions()
         .filter(|(_, _, state)| {
             let is_substitute =
-                |id: &BrokerId| state.substitutes(&original_replicas(state)).any(|one| one.id == *id);
+                |id: &BrokerId| state.substitutes(&state.original_replicas()).any(|one| one.id == *id);
             let is_left = state.removing.iter().any(|id| leaves(*id) || is_substitute(id));
             // Otherwise the next plan would choose the full disk again, as soon as the incomplete copy is
             // deleted.
@@ -409,7 +409,7 @@ fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Rea
                 !image.brokers.contains_key(id) || (!takes_records(image, *id) && has_other_target())
             };
             let is_given_up = |id: &BrokerId| leaves(*id) && !kept_logs::shows_all_logs(image, *id);
-            reassignment::arriving(state).any(|id| is_given_up(&id) || (is_left && is_offline(&id)))
+            state.arriving().any(|id| is_given_up(&id) || (is_left && is_offline(&id)))
         })
         .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
         .collect()

@@ -32,7 +32,7 @@ fn former_leader(end: i64) -> Replica {
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
 async fn former_leader_forgets_the_transaction_whose_marker_was_trimmed() {
-    // The second ISR is that of an outdated image.
+    // An outdated image still shows this broker in the ISR.
     for isr in [&[0][..], &[0, ME]] {
         for end in [LEADER_START - 1, LEADER_START, LEADER_START + 3] {
             let leader = trimmed_leader();

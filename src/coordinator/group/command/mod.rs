@@ -75,8 +75,7 @@ pub enum Response {
     ConsumerHeartbeat(ConsumerGroupHeartbeatResponse),
     CommitOffsets(PartitionErrors),
     CommitInTransaction(TransactionOffsetCommitResult),
-    /// NONE, INVALID_PRODUCER_EPOCH if the marker does not belong to the open transaction, or
-    /// TRANSACTION_COORDINATOR_FENCED.
+    /// A marker is refused if it does not belong to the open transaction, or if its coordinator was replaced.
     EndTransaction(Result<(), MarkerRefusal>),
     FetchOffsets(FetchedGroup),
     DeleteOffsets(OffsetDeleteResponse),

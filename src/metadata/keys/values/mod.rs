@@ -439,6 +439,18 @@ pub struct Substitute {
 }
 
 impl PartitionImage {
+    /// The replicas that the partition had before its running reassignment, or all its replicas if no
+    /// reassignment is running.
+    pub fn original_replicas(&self) -> Vec<BrokerId> {
+        self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
+    }
+
+    /// The replicas that a running reassignment adds and will keep, that is, without those that were
+    /// withdrawn.
+    pub fn arriving(&self) -> impl Iterator<Item = BrokerId> {
+        self.adding.iter().copied().filter(|id| !self.removing.contains(id))
+    }
+
     /// Both are zero if nothing is known of this `generation` of the tier.
     pub fn tier_offsets_in(&self, generation: u32) -> TierOffsets {
         let noted = self.tier_offsets.filter(|offsets| offsets.generation == generation);
