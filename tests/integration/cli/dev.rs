@@ -207,11 +207,18 @@ fn ctrl_c_which_the_terminal_sends_to_both_is_not_passed_on() {
 
     terminal.child.stdin.as_ref().unwrap().write_all(b"\x03\n").unwrap();
     assert_eq!(terminal.line(), "^C");
-    kill_process(ketcd, Signal::USR1).unwrap();
-    assert_eq!(terminal.line(), "alive");
+    // Different signals have no order, so only the second answer comes after ketcd has handled Ctrl-C.
+    for _ in 0..2 {
+        kill_process(ketcd, Signal::USR1).unwrap();
+        assert_eq!(terminal.line(), "alive");
+    }
 
-    kill_process(ketcd, Signal::INT).unwrap();
-    assert_eq!(terminal.exit_code(), Some(2));
+    // ketcd takes a signal that closely follows an equal one for the same signal.
+    let ended = eventually_blocking("a SIGINT from a process is passed on", || {
+        let _ = kill_process(ketcd, Signal::INT);
+        terminal.child.try_wait().unwrap()
+    });
+    assert_eq!(ended.code(), Some(2));
 }
 
 #[test]
