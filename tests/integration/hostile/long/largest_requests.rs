@@ -29,6 +29,9 @@ const BUDGET_BYTES: usize = 32 * MIB;
 const GROWTH_WITH_MANY_MAX: usize = 3 * BUDGET_BYTES;
 /// The largest frame that fits into that budget is a little longer.
 const FRAME_BYTES_MAX: usize = 24 * MIB;
+/// A stored user is metadata, and not memory of its request. Half of this remains after a restart, and the
+/// rest is history and cache of the embedded etcd.
+const STORED_USER_BYTES: usize = 1_500;
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const METADATA: i16 = 3;
 const JOIN_GROUP: i16 = 11;
@@ -178,6 +181,15 @@ fn fillings(key: i16, client: Client) -> Vec<Filling> {
     fillings
 }
 
+/// The metadata that the largest request leaves in the broker.
+fn stored_bytes(sample: &Sample, array: &Array, filling: Filling, client: Client) -> usize {
+    let stores_users = apis::name(sample.key) == "AlterUserScramCredentials"
+        && array.name == "upsertions"
+        && matches!(filling, Filling::Distinct)
+        && client == Client::Allowed;
+    if stores_users { sample.largest_count(array, filling) * STORED_USER_BYTES } else { 0 }
+}
+
 /// Describes the first request with which the broker grew too much.
 fn excess_of(key: i16, version: i16, client: Client) -> Option<String> {
     let target = Target::with_small_budget(client, &[]);
@@ -185,6 +197,7 @@ fn excess_of(key: i16, version: i16, client: Client) -> Option<String> {
     let bystander = target.bystander();
     let before = target.reset_peak();
     let mut largest_response = 0;
+    let mut stored = 0;
 
     let fillings = fillings(key, client);
     for array in sample.body.arrays() {
@@ -195,7 +208,8 @@ fn excess_of(key: i16, version: i16, client: Client) -> Option<String> {
             bystander.wait_for_answers(1);
 
             largest_response = response.max(largest_response);
-            let grown = target.peak_bytes().saturating_sub(before);
+            stored += stored_bytes(&sample, &array, *filling, client);
+            let grown = target.peak_bytes().saturating_sub(before + stored);
             println!(
                 "{case}: the response has {} MiB, and the broker has grown by {} MiB",
                 response / MIB,
