@@ -5,6 +5,10 @@ use super::problem::Problem;
 use super::registry::{BrokerConfig, GroupConfig, Range, StoreConfig};
 use super::sources::origin::Origin;
 
+pub const REPLICATION_FACTOR: &str = "default.replication.factor";
+/// The most replicas that a topic gets while [`REPLICATION_FACTOR`] is not set.
+pub const DEFAULT_REPLICAS_MAX: i16 = 3;
+
 /// Adds the conflicts between the values of keys to `problems`.
 pub fn run(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     node(keys, settings, problems);
@@ -56,15 +60,19 @@ pub fn admin_port(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<P
 }
 
 fn replication(settings: &Settings, problems: &mut Vec<Problem>) {
-    let factor = settings.integer("default.replication.factor");
+    let configured = settings.get(REPLICATION_FACTOR).map(|factor| factor.value.integer());
+    let factor = configured.unwrap_or(i64::from(DEFAULT_REPLICAS_MAX));
     if !(1..=i64::from(i16::MAX)).contains(&factor) {
         let what = format!("= \"{factor}\" must be from 1 to {}", i16::MAX);
         let help = "1 on one broker, 3 in production";
-        problems.push(settings.error("default.replication.factor", &what).help(help));
+        problems.push(settings.error(REPLICATION_FACTOR, &what).help(help));
     }
     let in_sync = settings.integer("min.insync.replicas");
     if in_sync > factor && factor >= 1 {
-        let what = format!("= {in_sync} is more than default.replication.factor = {factor}");
+        let what = match configured {
+            Some(_) => format!("= {in_sync} is more than {REPLICATION_FACTOR} = {factor}"),
+            None => format!("= {in_sync} is more than the {factor} replicas that a topic gets by default"),
+        };
         let problem = settings
             .warning("min.insync.replicas", &what)
             .detail("topics created without a replication factor could not be written with acks=all");

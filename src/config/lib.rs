@@ -39,6 +39,7 @@ pub mod value;
 
 pub use alter::{AlterError, AlterOp, Change, Owner, validate_change, validate_topic_configs};
 pub use broker::log_dirs;
+pub use checks::{DEFAULT_REPLICAS_MAX, REPLICATION_FACTOR};
 pub use describe::{ConfigRow, ConfigSource, Synonym};
 pub use dynamic::{
     CORDONED_LOG_DIRS, Dynamic, KEEP_ALL_RECORDS, KEEP_ALL_RECORDS_BY_DEFAULT, overriding_key,

@@ -22,7 +22,7 @@ use ketcd_broker::reports::why;
 use ketcd_broker::tiering;
 use ketcd_client::reports::{DAMAGED, DRAIN_PREVIEW, MIRROR, PROMOTED, REBALANCE_PREVIEW, TIERS, WHY};
 use ketcd_config::key::Kind;
-use ketcd_config::{ConfigRow, ConfigSource};
+use ketcd_config::{ConfigRow, ConfigSource, REPLICATION_FACTOR};
 use ketcd_metadata::image::ConfigEntity;
 use ketcd_metadata::keys::Applied;
 use ketcd_protocol::error::ErrorCode;
@@ -209,6 +209,9 @@ fn rows(
         ConfigEntity::ClusterDefault => Ok(broker.cx.config.describe_cluster_default(entries)),
         ConfigEntity::Broker(id) if id == broker.id() => {
             let mut rows = broker.cx.config.describe_broker(id, &dynamic);
+            if let Some(row) = rows.iter_mut().find(|row| row.name == REPLICATION_FACTOR) {
+                row.value = Some(broker.admin.default_replicas(&image).to_string());
+            }
             rows.extend(reports.iter().cloned());
             Ok(rows)
         }

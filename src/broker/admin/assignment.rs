@@ -55,6 +55,11 @@ impl Hosts {
         self.offline.iter().map(|broker| broker.id)
     }
 
+    /// How many of the brokers are not leaving the cluster, whether they run or not.
+    pub fn count_staying(&self, image: &ClusterImage) -> usize {
+        self.running().chain(self.offline()).filter(|id| !is_leaving(image, *id)).count()
+    }
+
     /// Places the partitions of a new topic, or adds partitions to an `existing` topic. Each first replica is
     /// on a running broker.
     pub(super) fn place(

@@ -35,6 +35,11 @@ use self::partitions::Partitions;
 use self::recovering_logs::RecoveringLogs;
 use super::errors::ApiError;
 
+/// With too few brokers for its replicas, a topic is created once the number of brokers has not changed for
+/// this time. In a starting cluster all brokers have joined by then, and a single broker delays its first
+/// topic or group no longer than this.
+const BROKERS_SETTLE: Duration = Duration::from_secs(3);
+
 /// The configuration, metadata, logs and partitions that all parts of a broker use.
 pub struct BrokerContext {
     pub config: Arc<Config>,
@@ -266,6 +271,24 @@ impl BrokerContext {
     /// How long the number of brokers has been unchanged.
     pub(super) fn brokers_settled_for(&self) -> Duration {
         self.clock.elapsed().saturating_sub(self.broker_count.lock().since)
+    }
+
+    /// Waits for the brokers of a starting cluster: until an image `suffices`, or until the number of brokers
+    /// has not changed for [`BROKERS_SETTLE`].
+    pub(super) async fn wait_for_brokers(
+        &self,
+        suffices: impl Fn(&ClusterImage) -> bool,
+    ) -> Arc<ClusterImage> {
+        let mut images = self.metadata.images();
+        loop {
+            let image = Arc::clone(&images.borrow_and_update());
+            let left = BROKERS_SETTLE.saturating_sub(self.brokers_settled_for());
+            if left.is_zero() || suffices(&image) {
+                return image;
+            }
+            // Waits for the next image, or until the time is over.
+            let _ = tokio::time::timeout(left, images.changed()).await;
+        }
     }
 }
 

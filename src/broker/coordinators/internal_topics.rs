@@ -29,10 +29,6 @@ use crate::admin::topics::TopicSpec;
 
 /// How long a client's request waits for the creation of a topic.
 const CREATE_TIMEOUT: Duration = Duration::from_secs(5);
-/// With fewer brokers than configured replicas, a topic is created once the number of brokers has not changed
-/// for this time. In a starting cluster all brokers have joined by then, and a single broker delays its first
-/// group no longer than this.
-const BROKERS_SETTLE: Duration = Duration::from_secs(3);
 /// Time between two checks of the number of replicas.
 const CHECK_INTERVAL: Duration = Duration::from_secs(5);
 /// The number of brokers must be unchanged for this time, so that a broker that joins briefly causes no
@@ -68,22 +64,13 @@ impl Coordinators {
         creation.await
     }
 
-    /// Waits until there are enough brokers for the topic, or until their number has not changed for
-    /// [`BROKERS_SETTLE`].
+    /// Waits in a starting cluster until there are enough brokers for the topic.
     async fn wait_for_replicas(&self, topic: &InternalTopic) -> Arc<ClusterImage> {
-        let mut images = self.cx.metadata.images();
-        loop {
-            let image = Arc::clone(&images.borrow_and_update());
-            let wanted = usize::try_from(topic.replication_factor).unwrap_or(1);
-            let settled = self.cx.brokers_settled_for();
-            let left = BROKERS_SETTLE.saturating_sub(settled);
-            let exists = image.topic(topic.name).is_some();
-            if exists || replicas_possible(&image, topic.replication_factor) >= wanted || left.is_zero() {
-                return image;
-            }
-            // Waits for the next image, or until the time is over.
-            let _ = tokio::time::timeout(left, images.changed()).await;
-        }
+        let wanted = usize::try_from(topic.replication_factor).unwrap_or(1);
+        let suffices = |image: &ClusterImage| {
+            image.topic(topic.name).is_some() || replicas_possible(image, topic.replication_factor) >= wanted
+        };
+        self.cx.wait_for_brokers(suffices).await
     }
 
     async fn create_internal_topic(&self, coordinator: &dyn AnyCoordinator) -> Result<(), Arc<str>> {
@@ -138,13 +125,13 @@ fn replicas_possible(image: &ClusterImage, factor: i16) -> usize {
 /// are too few to take writes with [`min_isr`] of three replicas.
 fn initial_replicas(image: &ClusterImage, factor: i16) -> usize {
     let hosts = Hosts::of(image);
-    let staying = || hosts.running().filter(|id| !is_leaving(image, *id));
-    let writable = staying().filter_map(|id| image.brokers.get(&id)).filter(|live| live.takes_records());
+    let staying = hosts.running().filter(|id| !is_leaving(image, *id));
+    let writable = staying.filter_map(|id| image.brokers.get(&id)).filter(|live| live.takes_records());
     if writable.count() < 2 {
         return replicas_possible(image, factor);
     }
 
-    staying().chain(hosts.offline()).count().min(usize::try_from(factor).unwrap_or(1).max(1))
+    hosts.count_staying(image).min(usize::try_from(factor).unwrap_or(1).max(1))
 }
 
 /// `min.insync.replicas` of an internal topic with this number of replicas: 2 for three or more. `None`: the

@@ -99,8 +99,10 @@ keys! {
         ["Topics"]
         /// Number of partitions of a new topic, if the client does not set it.
         num_partitions: i32 = "num.partitions = 1 (int >=1)";
-        /// Number of replicas of a new topic, if the client does not set it.
-        default_replication_factor: i16 = "default.replication.factor = 1 (int see=min.insync.replicas)";
+        /// Number of replicas of a new topic, if the client does not set it. Unset: one for each broker,
+        /// including offline brokers, and at most 3.
+        default_replication_factor: Option<i16> =
+            "default.replication.factor (int see=min.insync.replicas)", |factor| factor.unless(|it| it == 0);
         /// Create a topic when a client requests the metadata of a missing one and allows its creation.
         auto_create_topics_enable: bool =
             "auto.create.topics.enable = true (boolean high see=num.partitions,default.replication.factor)";

@@ -10,6 +10,7 @@ const PROBES: &str = include_str!("../../../tests/fixtures/config/kafka-4.4.0-pr
 /// Deliberate differences: scope, key, what differs, why.
 const DIFFERENCES: &[(&str, &str, &str, &str)] = &[
     ("broker", "log.dir", "default", "data must survive a reboot, which /tmp does not"),
+    ("broker", "default.replication.factor", "default", "one replica loses records with one disk"),
     ("broker", "listeners", "update", "listeners are opened at start"),
     ("broker", "listener.security.protocol.map", "update", "listeners are opened at start"),
     ("broker", "num.replica.fetchers", "update", "a partition cannot move between running fetchers"),

@@ -34,7 +34,7 @@ fn compose_runs_three_brokers_of_one_cluster() {
         let keys = config.broker();
         ids.push(keys.node_id.unwrap().get());
         assert_eq!(keys.cluster_name, "compose");
-        assert_eq!(keys.default_replication_factor, 3);
+        assert_eq!(keys.default_replication_factor, Some(3));
         let between = keys.replication.inter_broker_listener.as_deref();
         let inside =
             keys.advertised_listeners.iter().find(|listener| Some(listener.name.as_str()) == between);

@@ -264,7 +264,12 @@ fn invalid_toml_and_unreadable_file_are_reported() {
 #[test]
 fn more_in_sync_replicas_than_replicas_is_a_warning() {
     let mut options = options(Mode::Dev);
-    options.set = vec!["min.insync.replicas=2".into()];
+    options.set = vec!["min.insync.replicas=3".into()];
+    assert!(load(&options).unwrap().warnings().is_empty());
+    options.set = vec!["min.insync.replicas=4".into()];
+    assert!(load(&options).unwrap().warnings()[0].to_string().contains("more than the 3 replicas"));
+
+    options.set = vec!["min.insync.replicas=2".into(), "default.replication.factor=1".into()];
     let config = load(&options).unwrap();
     assert_eq!(
         config.warnings()[0].to_string(),

@@ -74,7 +74,6 @@ const SERVER_PROPERTIES: &[(&str, &str)] = &[
     ("advertised.listeners", "PLAINTEXT://localhost:9092"),
     ("log.dirs", "/var/lib/ketcd"),
     ("num.partitions", "1"),
-    ("default.replication.factor", "1"),
     ("min.insync.replicas", "1"),
     ("auto.create.topics.enable", "true"),
     ("log.retention.hours", "168"),

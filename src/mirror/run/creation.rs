@@ -131,8 +131,8 @@ impl Defaults {
         Ok(results.iter().map(|result| (result.name.to_string(), defaults(result))).collect())
     }
 
-    /// A mirror gets as many replicas as its original, as far as the target has `brokers` for them. Otherwise
-    /// a topic with three replicas would be left with the single replica of Kafka's default.
+    /// A mirror gets as many replicas as its original, as far as the target has `brokers` for them, even if
+    /// the target's default is lower.
     fn factor_for(&self, original: &MetadataResponseTopic, brokers: usize) -> i16 {
         // A partition has more replicas while it is being reassigned.
         let replicas = original.partitions.iter().map(|partition| partition.replica_nodes.len()).min();

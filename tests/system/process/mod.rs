@@ -6,6 +6,7 @@ mod certificates;
 mod clocks;
 mod crash;
 mod data_commands;
+mod default_replicas;
 mod degraded;
 mod doctor;
 mod etcd_members;

@@ -1,6 +1,7 @@
 //! Creates and extends topics: checks names, placement and configuration, makes one change in etcd, and waits
 //! until this broker has applied it.
 
+mod default_replicas;
 mod mirrors;
 pub(super) mod replica_limit;
 
@@ -62,6 +63,10 @@ impl TopicSpec {
     fn places_partitions(&self) -> bool {
         self.partitions.is_some() || self.replication_factor.is_some() || self.assignment.is_some()
     }
+
+    fn takes_default_replicas(&self) -> bool {
+        self.replication_factor.is_none() && self.assignment.is_none()
+    }
 }
 
 /// A disk that hangs does not keep topics from being created.
@@ -89,6 +94,9 @@ impl Admin {
         mode: impl Into<CreationMode>,
         timeout: Duration,
     ) -> Result<NewTopic, ApiError> {
+        if spec.takes_default_replicas() {
+            self.wait_for_default_replicas(&spec.name).await;
+        }
         let deadline = Instant::now() + timeout;
         let _turn = self.collisions.lock(&spec.name).await;
         if let CreationMode::Validate(validated) = mode.into() {
@@ -260,10 +268,9 @@ impl Admin {
             check_assignment(image, assignment)?;
             return Ok(assignment.clone());
         }
-        let config = self.cx.broker_config();
-        let partitions = spec.partitions.unwrap_or(config.num_partitions);
+        let partitions = spec.partitions.unwrap_or(self.cx.broker_config().num_partitions);
         check_count(partitions)?;
-        let factor = spec.replication_factor.unwrap_or(i32::from(config.default_replication_factor));
+        let factor = spec.replication_factor.unwrap_or_else(|| self.default_replicas(image).into());
         let start = usize::try_from(random::below(1 << 16)).unwrap_or(0);
         Hosts::of(image).place(None, partitions, factor, start)
     }

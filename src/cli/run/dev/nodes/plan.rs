@@ -226,7 +226,7 @@ mod tests {
             assert_eq!((keys.cluster_name.as_str(), keys.num_partitions), ("dev", 6));
             assert_eq!(
                 (keys.default_replication_factor, keys.groups.offsets_topic_replication_factor),
-                (3, 3)
+                (Some(3), 3)
             );
         }
     }
