@@ -3,6 +3,7 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
+use ketcd_admin::client::offsets::Isolation;
 use ketcd_base::sys;
 use ketcd_security::client::{BearerSettings, ClientSecurity, ClientSettings};
 use ketcd_security::sasl::listener::SecurityProtocol;
@@ -52,16 +53,31 @@ impl ClientSecurityArgs {
         Ok(self.file()?.get(&[key]).map(str::to_owned))
     }
 
+    /// The `isolation.level` of a command that prints records.
+    pub fn isolation(&self) -> Outcome<Isolation> {
+        match self.merged()?.get(&["isolation.level"]).map(str::to_ascii_lowercase).as_deref() {
+            None | Some("read_uncommitted") => Ok(Isolation::ReadUncommitted),
+            Some("read_committed") => Ok(Isolation::ReadCommitted),
+            Some(other) => Err(Error::invalid(format!(
+                "isolation.level={other} is neither read_committed nor read_uncommitted"
+            ))),
+        }
+    }
+
     /// Reads the settings and the certificates.
     pub fn load(&self) -> Outcome<ClientSecurity> {
-        let mut settings = self.file()?;
-        settings.values.extend(Settings::of_options(&self.settings)?.values);
-
-        let (keys, bearer) = interpret(&settings)?;
+        let (keys, bearer) = interpret(&self.merged()?)?;
         let mut security =
             ClientSecurity::load(keys).map_err(|error| Error::invalid(format!("ssl.*: {error}")))?;
         security.bearer = Arc::new(bearer);
         Ok(security)
+    }
+
+    /// The settings of the file, overridden by those of `-X`.
+    fn merged(&self) -> Outcome<Settings> {
+        let mut settings = self.file()?;
+        settings.values.extend(Settings::of_options(&self.settings)?.values);
+        Ok(settings)
     }
 
     fn file(&self) -> Outcome<Settings> {

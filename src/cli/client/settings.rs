@@ -30,6 +30,7 @@ const KNOWN: &[&str] = &[
     "ssl.certificate.location",
     "ssl.key.location",
     "ssl.endpoint.identification.algorithm",
+    "isolation.level",
 ];
 
 /// More of them. A name that is similar to one of these is no error, because what lacks its setting says so.

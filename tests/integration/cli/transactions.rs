@@ -56,6 +56,29 @@ fn level_of_versions_without_transactions_is_refused_after_transactions_even_if_
 }
 
 #[test]
+fn isolation_level_of_a_client_file_hides_aborted_records() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    // The first request creates the topic of the coordinator.
+    assert_eq!(broker.run(&["txn", "describe", "unknown"]).code, 1);
+    block_on(async { write(&mut broker.peer().await, "aborted", "t", 12).await });
+    broker.run(&["txn", "abort", "aborted", "--yes"]).ok();
+    let folder = harness::directory();
+    let file = folder.path().join("client.properties");
+    let consume = |level: &str, more: &[&str]| {
+        std::fs::write(&file, format!("isolation.level={level}\n")).unwrap();
+        let words = ["topic", "consume", "t", "--from", "start", "-e", "--command-config"];
+        broker.run(&[&words, &[file.to_str().unwrap()][..], more].concat())
+    };
+
+    assert_eq!(consume("read_committed", &[]).ok(), "");
+    assert_eq!(consume("READ_COMMITTED", &[]).ok(), "");
+    assert_eq!(consume("read_uncommitted", &[]).ok(), "open\n");
+    assert_eq!(consume("read_uncommitted", &["--read-committed"]).ok(), "");
+    assert_eq!(consume("read_committed", &["-X", "isolation.level=read_uncommitted"]).ok(), "open\n");
+    assert!(consume("committed", &[]).stderr.contains("neither read_committed nor"));
+}
+
+#[test]
 fn open_transactions_are_listed_described_and_aborted() {
     let broker = Broker::start_ephemeral(&[]);
     let ongoing = "cli-txn";

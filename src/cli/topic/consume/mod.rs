@@ -70,7 +70,7 @@ pub struct ConsumeArgs {
     /// Stop when no record has come for this long, such as 10s
     #[arg(long, value_name = "DURATION", value_parser = humantime::parse_duration)]
     pub idle_timeout: Option<Duration>,
-    /// Leave out aborted transactions, and stop before open ones
+    /// Leave out aborted transactions, and stop before open ones, as isolation.level=read_committed does
     #[arg(long)]
     pub read_committed: bool,
     #[command(flatten)]
@@ -146,10 +146,9 @@ pub struct Printed {
 
 pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
     let decoding = args.decode.decoding()?;
+    let isolation = args.connect.security.isolation()?;
     let mut cluster = connect(&args.connect).await?;
-    if args.read_committed {
-        cluster.isolation = Isolation::ReadCommitted;
-    }
+    cluster.isolation = if args.read_committed { Isolation::ReadCommitted } else { isolation };
     let from = if args.from_beginning { Start::Start } else { args.from };
     let places = retry_with_failover(cluster.timeout, async || {
         let topic = cluster.topic(&args.topic).await?;
