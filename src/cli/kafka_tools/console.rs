@@ -1,5 +1,6 @@
 //! `kafka-console-producer` and `kafka-console-consumer`.
 
+use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
@@ -60,7 +61,8 @@ pub async fn produce(args: ProducerArgs) -> Outcome {
     if separator == Some("") {
         return Err(Error::invalid("key.separator is empty"));
     }
-    let format = LineFormat { separator: separator.map(Into::into), ..LineFormat::default() };
+    let is_typed = std::io::stdin().is_terminal();
+    let format = LineFormat { separator: separator.map(Into::into), is_typed, ..LineFormat::default() };
 
     let mut cluster = args.server.connect().await?;
     until_topic_has_leader(&mut cluster, &args.topic, API_TIMEOUT).await?;
@@ -90,7 +92,6 @@ pub async fn consume(args: ConsumerArgs) -> Outcome {
     let own = ConsumeArgs {
         from_beginning: args.from_beginning
             || of_file("auto.offset.reset")?.is_some_and(|reset| reset == "earliest"),
-        read_committed: of_file("isolation.level")?.is_some_and(|level| level == "read_committed"),
         group: args.group.or(of_file("group.id")?),
         count: args.max_messages,
         idle_timeout: args.timeout_ms.map(Duration::from_millis),

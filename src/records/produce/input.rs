@@ -131,20 +131,24 @@ pub struct LineFormat {
 }
 
 impl LineFormat {
-    fn check_for_piece(&self, number: u64, line: &[u8]) {
-        let Some(warn) = self.warn else { return };
+    /// Refuses a line that a terminal has cut, and warns of one that begins a longer document.
+    fn check_for_piece(&self, number: u64, line: &[u8]) -> Outcome {
         if self.is_typed && line.len() == TERMINAL_LINE_BYTES_MAX {
-            warn(&format!(
-                "the terminal has probably cut line {number} at {TERMINAL_LINE_BYTES_MAX} bytes; send a long \
-                 record from a file: --whole -f FILE"
-            ));
+            let what = format!("the terminal has cut line {number} at {TERMINAL_LINE_BYTES_MAX} bytes");
+            return Err(Error::failure(what).help("send a long record from a file or a pipe"));
         }
-        if number == 1 && !self.is_whole && !self.is_json && begins_document(line) {
+        if let Some(warn) = self.warn
+            && number == 1
+            && !self.is_whole
+            && !self.is_json
+            && begins_document(line)
+        {
             warn(
                 "the input looks like a document of several lines, but each line becomes a record; --whole \
                  sends it as one record",
             );
         }
+        Ok(())
     }
 
     fn cut(&self, line: &[u8]) -> Result<Line, String> {
@@ -188,7 +192,7 @@ fn read_whole(input: impl Read, format: &LineFormat) -> Outcome<Line> {
     }
 
     for (number, line) in (1..).zip(bytes.split(|byte| *byte == b'\n')) {
-        format.check_for_piece(number, line);
+        format.check_for_piece(number, line)?;
     }
     let size_bytes = bytes.len();
     let bytes = if format.is_json { as_utf_8(bytes) } else { bytes };
@@ -226,12 +230,10 @@ pub fn read_lines(input: impl Read, cut: &LineFormat, lines: &mpsc::Sender<Numbe
 
     let mut first_empty = None;
     for (number, line) in (1..).zip(input) {
-        if let Ok(line) = &line {
-            cut.check_for_piece(number, line);
-        }
-
+        let line =
+            line.map_err(unreadable).and_then(|line| cut.check_for_piece(number, &line).map(|()| line));
         let numbered = match (line, first_empty) {
-            (Err(error), _) => (number, Err(unreadable(error))),
+            (Err(error), _) => (number, Err(error)),
             (Ok(line), _) if cut.is_json && line.trim_ascii().is_empty() => continue,
             (Ok(line), _) if cut.separator.is_some() && line.is_empty() => {
                 first_empty.get_or_insert(number);

@@ -132,7 +132,7 @@ fn document_that_is_split_into_lines_gets_a_warning_and_lines_of_json_get_none()
 }
 
 #[test]
-fn line_that_a_terminal_has_cut_gets_a_warning() {
+fn line_that_a_terminal_has_cut_is_not_stored() {
     let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
     let produce =
         format!("{} topic produce t -b {} --timeout 1m", program::path().display(), broker.bootstrap());
@@ -146,6 +146,8 @@ fn line_that_a_terminal_has_cut_gets_a_warning() {
         .unwrap()
         .write_all(format!("short\n{}\n\x04", "x".repeat(5_000)).as_bytes())
         .unwrap();
-    let screen = String::from_utf8(terminal.wait_with_output().unwrap().stdout).unwrap();
-    assert!(screen.contains("cut line 2") && !screen.contains("cut line 1"), "{screen}");
+    let ended = terminal.wait_with_output().unwrap();
+    let screen = String::from_utf8(ended.stdout).unwrap();
+    assert!(ended.status.code() == Some(1) && screen.contains("cut line 2"), "{screen}");
+    assert_eq!(broker.run(&["topic", "consume", "t", "--from", "start", "-e"]).ok(), "short\n");
 }
