@@ -15,25 +15,39 @@ pub struct Batch {
     /// The encoded batch.
     pub bytes: Bytes,
     pub records: u64,
+    record_size: usize,
+    codec: Codec,
 }
 
 impl Batch {
     /// Fills a batch up to `batch_bytes` (before compression; at least one record) with records whose value
     /// has `record_size` bytes.
     pub fn fill(record_size: usize, batch_bytes: usize, codec: Codec) -> Outcome<Self> {
+        Self::build(record_size, codec, |builder| {
+            builder.size_bytes() + record_size + RECORD_OVERHEAD_BYTES_MAX <= batch_bytes
+        })
+    }
+
+    /// A batch like this one with only `records` records.
+    pub fn shortened(&self, records: u64) -> Outcome<Self> {
+        Self::build(self.record_size, self.codec, |builder| count_of(builder) < records)
+    }
+
+    fn build(record_size: usize, codec: Codec, takes_more: impl Fn(&BatchBuilder) -> bool) -> Outcome<Self> {
         let timestamp = Clock::system().now_ms();
         let mut noise = Noise(0x9e37_79b9_7f4a_7c15);
         let mut builder = BatchBuilder::new().codec(codec, None);
-        while builder.record_count() == 0
-            || builder.size_bytes() + record_size + RECORD_OVERHEAD_BYTES_MAX <= batch_bytes
-        {
+        while builder.record_count() == 0 || takes_more(&builder) {
             let value = noise.text(record_size);
             let record = NewRecord { timestamp, value: Some(&value), ..NewRecord::default() };
             builder.push(record).map_err(|full| Error::invalid(full.to_string()))?;
         }
-        let records = u64::try_from(builder.record_count()).unwrap_or_default();
-        Ok(Self { bytes: builder.build(), records })
+        Ok(Self { records: count_of(&builder), bytes: builder.build(), record_size, codec })
     }
+}
+
+fn count_of(builder: &BatchBuilder) -> u64 {
+    u64::try_from(builder.record_count()).unwrap_or_default()
 }
 
 /// Text that compresses about as badly as random hexadecimal digits, but is reproducible.

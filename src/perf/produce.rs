@@ -21,11 +21,35 @@ pub struct PerfProducer {
     reader: ResponseReader,
     writer: RequestWriter,
     pacer: Pacer,
-    acks: Acks,
+    target: Target,
     batch: Batch,
-    /// The request, encoded once.
+    /// The request with `batch`, encoded once.
     frame: Bytes,
+}
+
+/// What a Produce request has beside its batch.
+struct Target {
+    topic: MetadataResponseTopic,
+    partition: i32,
+    acks: Acks,
+    timeout_ms: i32,
     version: i16,
+}
+
+impl Target {
+    fn encode(&self, batch: &Batch) -> Outcome<Bytes> {
+        let batches = [(self.partition, batch.bytes.clone())];
+        let request = produce_request(&self.topic, self.acks, self.timeout_ms, batches);
+        Ok(encode_frame(&request, self.version, 0, CLIENT_ID)?)
+    }
+}
+
+/// A request that waits for its response.
+struct InFlight {
+    /// The intended time, or the time of sending.
+    since: Duration,
+    records: u64,
+    bytes: u64,
 }
 
 impl PerfProducer {
@@ -39,14 +63,15 @@ impl PerfProducer {
     ) -> Outcome<Self> {
         let peer = cluster.open(leader(topic, partition)?).await?;
         let version = peer.version_of::<ProduceRequest>()?.min(version_max(topic));
-        let request = produce_request(topic, acks, cluster.timeout_ms(), [(partition, batch.bytes.clone())]);
-        let frame = encode_frame(&request, version, 0, CLIENT_ID)?;
+        let target =
+            Target { topic: topic.clone(), partition, acks, timeout_ms: cluster.timeout_ms(), version };
+        let frame = target.encode(batch)?;
         let (reader, writer) = peer.into_halves();
-        Ok(Self { reader, writer, pacer: Pacer::new()?, acks, batch: batch.clone(), frame, version })
+        Ok(Self { reader, writer, pacer: Pacer::new()?, target, batch: batch.clone(), frame })
     }
 
-    /// Sends until the future is dropped, with at most `inflight` requests in flight. Responses are read
-    /// concurrently, so that a full socket does not delay the measurement.
+    /// Sends until the run has its records or the future is dropped, with at most `inflight` requests in
+    /// flight. Responses are read concurrently, so that a full socket does not delay the measurement.
     pub fn drive(
         mut self,
         run: &Run,
@@ -55,10 +80,10 @@ impl PerfProducer {
     ) -> LocalBoxFuture<'_, Outcome> {
         Box::pin(async move {
             let window = Semaphore::new(usize::try_from(inflight).unwrap_or(1));
-            let sent: RefCell<VecDeque<Duration>> = RefCell::default();
-            let done = |since| {
-                run.latency(&run.latencies, since);
-                run.count(self.batch.records, self.batch.bytes.len() as u64);
+            let sent: RefCell<VecDeque<InFlight>> = RefCell::default();
+            let done = |request: InFlight| {
+                run.latency(&run.latencies, request.since);
+                run.count(request.records, request.bytes);
             };
             let sending = async {
                 for index in 0.. {
@@ -66,26 +91,39 @@ impl PerfProducer {
                     if let Some(moment) = intended {
                         self.pacer.until(moment).await?;
                     }
-                    if self.acks == Acks::None {
-                        let since = intended.unwrap_or_else(|| run.now());
-                        self.writer.send(&self.frame).await?;
-                        done(since);
-                        // Nothing is awaited here, so yield to the other connections and the clock.
-                        tokio::task::yield_now().await;
-                    } else {
+                    let has_response = self.target.acks != Acks::None;
+                    if has_response {
                         // The semaphore is never closed.
                         let _ = window.acquire().await.map(SemaphorePermit::forget);
-                        sent.borrow_mut().push_back(intended.unwrap_or_else(|| run.now()));
+                    }
+
+                    let records = run.admit(self.batch.records);
+                    if records == 0 {
+                        break;
+                    } else if records < self.batch.records {
+                        self.batch = self.batch.shortened(records)?;
+                        self.frame = self.target.encode(&self.batch)?;
+                    }
+
+                    let since = intended.unwrap_or_else(|| run.now());
+                    let request = InFlight { since, records, bytes: self.batch.bytes.len() as u64 };
+                    if has_response {
+                        sent.borrow_mut().push_back(request);
                         self.writer.send(&self.frame).await?;
+                    } else {
+                        self.writer.send(&self.frame).await?;
+                        done(request);
+                        // Nothing is awaited here, so yield to the other connections and the clock.
+                        tokio::task::yield_now().await;
                     }
                 }
                 Ok(())
             };
             let receiving = async {
                 loop {
-                    check_response(self.reader.recv().await?, self.version)?;
-                    if let Some(since) = sent.borrow_mut().pop_front() {
-                        done(since);
+                    check_response(self.reader.recv().await?, self.target.version)?;
+                    if let Some(request) = sent.borrow_mut().pop_front() {
+                        done(request);
                     }
                     window.add_permits(1);
                 }

@@ -72,6 +72,8 @@ pub struct Run {
     measuring: Cell<bool>,
     totals: Cell<Totals>,
     records_max: Option<u64>,
+    /// The records that producers have sent in the measured time, with or without a response.
+    sent: Cell<u64>,
     enough: tokio::sync::Notify,
     /// Latency from the intended time (or the time of sending) to the response.
     pub latencies: RefCell<Latencies>,
@@ -90,6 +92,17 @@ impl Run {
     /// The current time, on the time line of the intended times.
     pub fn now(&self) -> Duration {
         self.clock.elapsed()
+    }
+
+    /// How many of `wanted` records a producer may send now without exceeding the limit of the run. They
+    /// count as sent.
+    pub fn admit(&self, wanted: u64) -> u64 {
+        let Some(max) = self.records_max else { return wanted };
+        let admitted = wanted.min(max - self.sent.get());
+        if self.measuring.get() {
+            self.sent.set(self.sent.get() + admitted);
+        }
+        admitted
     }
 
     /// Counts a request with a response, unless this is the warm-up.
@@ -126,9 +139,11 @@ impl Run {
         Box::pin(async move {
             let interrupted = interrupted.shared();
             let time = async {
-                tokio::select! {
-                    () = tokio::time::sleep(plan.warmup) => {}
-                    () = interrupted.clone() => {}
+                if !plan.warmup.is_zero() {
+                    tokio::select! {
+                        () = tokio::time::sleep(plan.warmup) => {}
+                        () = interrupted.clone() => {}
+                    }
                 }
                 let before = Sample::take(plan.pid, self.now())?;
                 self.measuring.set(true);
@@ -142,6 +157,8 @@ impl Run {
                 Outcome::Ok((before, Sample::take(plan.pid, self.now())?))
             };
             let (before, after) = tokio::select! {
+                // ORDER: without a warm-up, the measured time begins before the first request.
+                biased;
                 samples = time => samples?,
                 // Connections that end without an error do not end the run.
                 Err(error) = try_join_all(connections) => return Err(error),

@@ -1,5 +1,6 @@
 //! `ketcd perf produce`: sends the same batch repeatedly on several connections.
 
+use clap::builder::ArgPredicate;
 use ketcd_admin::client::records::Acks;
 use ketcd_perf::baseline;
 use ketcd_perf::batch::Batch;
@@ -24,6 +25,7 @@ Examples:
 
 The topic ketcd-perf keeps the last 64 MiB of each partition, for ketcd perf consume. With --records, or \
 with a retention such as -c retention.ms=1d, it keeps all records.")]
+#[command(mut_arg("warmup", |warmup| warmup.default_value_if("records", ArgPredicate::IsPresent, "0s")))]
 pub struct ProduceArgs {
     /// Bytes per record value
     #[arg(long, alias = "records-size", value_name = "BYTES", default_value_t = 1024)]
@@ -56,8 +58,8 @@ pub struct ProduceArgs {
     /// Requests per second on all connections together, sent without waiting for responses (open loop)
     #[arg(long, value_name = "PER_SECOND", value_parser = positive)]
     rate: Option<f64>,
-    /// Stop after this many measured records instead of after --duration
-    #[arg(long, value_name = "N")]
+    /// Write this many records instead of writing for --duration; only an explicit --warmup adds more
+    #[arg(long, value_name = "N", value_parser = clap::value_parser!(u64).range(1..))]
     records: Option<u64>,
     /// Before the run, also measure round trips to a TCP echo server at the same rate
     #[arg(long)]

@@ -58,6 +58,27 @@ fn number_of_records_or_a_retention_removes_the_bounds_of_an_earlier_run() {
 }
 
 #[test]
+fn exactly_the_requested_number_of_records_is_written() {
+    let broker = Broker::start_ephemeral(&[]);
+    let mut expected = 0;
+    for (records, options) in [
+        (10, "--acks 1"),
+        (1_000, "--connections 3 --acks all -z lz4"),
+        (7, "--batch-bytes 1 --rate 500"),
+        (300, "--acks 0"),
+    ] {
+        let report = run(&broker, &format!("perf produce --records {records} {options} -o json"));
+        assert_eq!(serde_json::from_str::<Value>(&report).unwrap()["records"], records, "{options}");
+
+        expected += records;
+        eventually_blocking("the records are stored", || {
+            listed(&broker)["records"].as_u64() >= Some(expected)
+        });
+        assert_eq!(listed(&broker)["records"], expected, "{options}");
+    }
+}
+
+#[test]
 fn existing_topic_of_the_user_gets_no_bounds_and_no_advice_to_delete_it() {
     let broker = Broker::start_ephemeral(&[]);
     run(&broker, "topic create orders");
