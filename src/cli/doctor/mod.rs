@@ -1,26 +1,17 @@
 //! `ketcd doctor`: runs the steps of a client one after another, and names the step that fails and the key to
 //! change.
 
+mod brokers;
+mod records;
 mod store;
 
 use std::time::Duration;
 
-use futures_util::future::join_all;
-use ketcd_base::types::{Clock, random};
-use ketcd_client::admin::configs::Resource;
-use ketcd_client::admin::topics::{self, new_topic};
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_config::PROTOCOL_MAP;
-use ketcd_protocol::records::compression::Codec;
 use ketcd_security::client::ClientSecurity;
 
-use super::client::reader::PartitionReader;
-use super::client::records::{produce_request, version_max};
-use super::client::{CLIENT_ID, address_of, addresses, by_leader};
-use super::perf::batch::Batch;
-use super::perf::setup;
-use super::terminal::input::Acks;
-use super::topic::delete::purge_deleted;
+use super::client::{CLIENT_ID, addresses};
 use crate::prelude::*;
 
 const ADVERTISED: &str = "advertised.listeners";
@@ -40,7 +31,7 @@ a topic, writes one record per broker, reads them, and deletes the topic.
 With a broker's configuration, as in its pod, it also tries the object store of tiered storage: it writes, \
 lists, reads and deletes objects below doctor/.")]
 pub struct DoctorArgs {
-    /// Use this existing topic instead of a new one
+    /// Check this existing topic instead of a new one, without writing a record to it
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     #[command(flatten)]
@@ -225,7 +216,7 @@ fn protocol_fault(error: ClientError) -> Error {
     }
 }
 
-/// Checks the cluster's metadata, each advertised address, and a record written and read back.
+/// Checks the cluster's metadata, each advertised address, and the way of records.
 async fn check_cluster(report: &mut Report, args: &DoctorArgs, cluster: &mut Cluster) -> Outcome {
     let metadata = cluster.refresh(Some(&[]), false).await?.clone();
     let id = metadata.cluster_id.as_ref().map(|id| id.to_string()).unwrap_or_default();
@@ -238,129 +229,16 @@ async fn check_cluster(report: &mut Report, args: &DoctorArgs, cluster: &mut Clu
         )),
         brokers => Ok(((), format!("cluster {id}, {}", count(brokers, "broker")))),
     };
-    if report.note("metadata", found).is_none() {
+    if report.note("metadata", found).is_none()
+        || !brokers::check(report, cluster, &metadata.brokers, &id).await?
+    {
         return Ok(());
     }
-    let brokers = &metadata.brokers;
-    let timeout = args.common.connect.timeout;
-    let checks = brokers.iter().map(|broker| advertised(&cluster.security, broker, &id, timeout));
-    let mut all_well = true;
-    for (broker, result) in brokers.iter().zip(join_all(checks).await) {
-        all_well &= report.note(&format!("broker {}", broker.node_id.0), result).is_some();
-    }
-    if all_well {
-        write_and_read(report, cluster, args.topic.as_deref(), brokers.len()).await;
-    }
-    Ok(())
-}
 
-/// Whether the address that a broker advertises leads to that broker.
-async fn advertised(
-    security: &ClientSecurity,
-    broker: &metadata_response::MetadataResponseBroker,
-    cluster_id: &str,
-    timeout: Duration,
-) -> Outcome<((), String)> {
-    let address = address_of(broker);
-    let wrong = |cause: String| {
-        let help = "clients connect to this address: it must lead to this broker from where they run";
-        fault(cause, ADVERTISED, help)
+    match &args.topic {
+        Some(name) => records::check_existing(report, cluster, name).await,
+        None => records::check_temporary(report, cluster, metadata.brokers.len()).await,
     };
-    let failed = |error: ClientError| wrong(format!("advertises {error}"));
-    let mut peer = BrokerConn::connect_as(security, &address, CLIENT_ID, timeout).await.map_err(failed)?;
-    let response =
-        peer.call(&MetadataRequest::default().with_topics(Some(Vec::new()))).await.map_err(failed)?;
-    let there = response.cluster_id.map(|id| id.to_string()).unwrap_or_default();
-    if there != cluster_id {
-        return Err(wrong(format!("advertises {address}, which is a broker of another cluster ({there})")));
-    }
-    // A broker describes only itself.
-    let itself = Resource::Broker(broker.node_id.0).query(Some(&[]));
-    let response =
-        peer.call(&DescribeConfigsRequest::default().with_resources(vec![itself])).await.map_err(failed)?;
-    if response.results.iter().any(|result| result.error_code == ErrorCode::InvalidRequest.code()) {
-        return Err(wrong(format!("advertises {address}, which leads to another broker")));
-    }
-    Ok(((), address))
-}
-
-/// Writes and reads one record for each broker that leads a partition.
-async fn write_and_read(report: &mut Report, cluster: &mut Cluster, topic: Option<&str>, brokers: usize) {
-    let own = format!("ketcd-doctor-{}", random::uuid().simple());
-    let found = match topic {
-        Some(name) => cluster.topic(name).await,
-        None => {
-            let partitions = i32::try_from(brokers).unwrap_or(1);
-            // Its records have no keys, and the cluster's default may be compaction.
-            let policy = [("cleanup.policy".to_owned(), "delete".to_owned())];
-            let created = setup::ensure(cluster, new_topic(&own, partitions, -1, &policy)).await;
-            created.map_err(|error| error.help("to test with an existing topic instead, add --topic NAME"))
-        }
-    };
-    let found = found.map_err(|error| {
-        let is_factor = error.cause.contains(ErrorCode::InvalidReplicationFactor.name());
-        with_key(error, is_factor.then_some("default.replication.factor"))
-    });
-    let name = topic.unwrap_or(&own);
-    if let Some(topic) = report.note("topic", found.map(|topic| (topic, name.to_owned()))) {
-        let begun = Clock::system().elapsed();
-        let produced = produce(cluster, &topic).await.map(|written| {
-            let took = (Clock::system().elapsed() - begun).as_secs_f64() * 1000.0;
-            let detail = format!("{} with acks=all in {took:.0} ms", count(written.len(), "record"));
-            (written, detail)
-        });
-        if let Some(written) = report.note("produce", produced.map_err(|error| with_key(error, None))) {
-            let read = consume(cluster, &topic, &written).await;
-            let detail = format!("{} read", count(written.len(), "record"));
-            report.note("consume", read.map(|()| ((), detail)).map_err(|error| with_key(error, None)));
-        }
-    }
-    if topic.is_none()
-        && let Err(error) = delete_permanently(cluster, &own).await
-    {
-        print_error(&error);
-    }
-}
-
-/// Logs that are kept for an undelete would hold back the removal of a broker.
-async fn delete_permanently(cluster: &mut Cluster, topic: &str) -> Outcome {
-    let response = topics::delete(&mut cluster.first, &[topic.to_owned()], &[]).await?;
-    purge_deleted(cluster, &response).await
-}
-
-/// Writes a record with each broker that leads a partition. Returns the partitions with the offsets of the
-/// records.
-async fn produce(cluster: &mut Cluster, topic: &MetadataResponseTopic) -> Outcome<Vec<(i32, i64)>> {
-    let batch = Batch::fill(16, 1, Codec::None)?;
-    let timeout_ms = cluster.timeout_ms();
-    let firsts = by_leader(topic).into_iter().filter_map(|(leader, them)| Some((leader, *them.first()?)));
-    let requests = firsts.map(|(leader, partition)| {
-        (leader, produce_request(topic, Acks::All, timeout_ms, [(partition, batch.bytes.clone())]))
-    });
-    let mut written = Vec::new();
-    for (leader, response) in cluster.call_brokers(requests.collect(), version_max(topic)).await {
-        for result in response?.responses.iter().flat_map(|topic| &topic.partition_responses) {
-            let checked = cluster.check("produce", result.error_code, &result.error_message);
-            checked.map_err(|error| error.at(format!("broker {leader}")))?;
-            written.push((result.index, result.base_offset));
-        }
-    }
-    if written.is_empty() {
-        return Err(
-            Error::new(ErrorKind::Temporary, "no partition has a leader").help("ketcd cluster health")
-        );
-    }
-    Ok(written)
-}
-
-async fn consume(cluster: &Cluster, topic: &MetadataResponseTopic, written: &[(i32, i64)]) -> Outcome {
-    for (partition, offset) in written {
-        let mut reader = PartitionReader::connect(cluster, topic, *partition, *offset).await?;
-        if reader.fetch().await?.records == 0 {
-            let what = format!("partition {partition} does not return the record that was written");
-            return Err(Error::failure(what));
-        }
-    }
     Ok(())
 }
 

@@ -4,7 +4,7 @@ use std::io::{Read as _, Write as _};
 use std::net::TcpListener;
 
 use harness::program::ketcd;
-use harness::{Broker, Ports, block_on, client, directory};
+use harness::{Broker, Cluster, Ports, Process, block_on, client, cluster, directory};
 
 /// Runs the doctor at `bootstrap`. It must find a problem: the steps in `passed` succeed, and the output
 /// contains all of `expected`.
@@ -46,6 +46,39 @@ fn doctor_passes_on_working_broker_and_deletes_its_topic() {
     }
     let (_, topics) = ketcd(&["topic", "list", "-b", &node.bootstrap()]);
     assert!(!topics.contains("ketcd-doctor"), "{topics}");
+}
+
+#[test]
+fn doctor_writes_nothing_to_an_existing_topic_and_names_a_missing_permission() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let node =
+        Broker::start_ephemeral(&["--set", authorizer, "--set", "allow.everyone.if.no.acl.found=true"]);
+    let run = |command: &str| node.run(&command.split(' ').collect::<Vec<_>>());
+    for policy in ["delete", "compact"] {
+        run(&format!("topic create {policy} -p 2 -c cleanup.policy={policy}")).ok();
+        assert!(run(&format!("doctor --topic {policy}")).ok().contains("no record was written"));
+        assert_eq!(run(&format!("topic consume {policy} --from start -e")).ok(), "");
+    }
+
+    for (topic, allowed, refused) in [("delete", "read", "produce"), ("compact", "write", "consume")] {
+        run(&format!("acl add --user ANONYMOUS --topic {topic} --operation {allowed}")).ok();
+        let ended = run(&format!("doctor --topic {topic}"));
+        assert!(ended.code == 1 && ended.stderr.starts_with(&format!("error: {refused}: ")), "{ended:?}");
+    }
+}
+
+#[tokio::test]
+async fn doctor_does_not_blame_the_address_of_a_broker_that_has_just_died() {
+    let Some(mut cluster) = super::or_skip(Cluster::start(cluster::Options::default()).await) else { return };
+    // The cluster lists a broker that does not respond until its session ends.
+    cluster.freeze(3);
+    let arguments = ["doctor", "--timeout", "10s", "-b", &cluster.at(1).bootstrap()];
+    let mut doctor = Process::new("doctor", harness::program::path(), &arguments);
+    doctor.spawn();
+    doctor.wait_for_line(0, "waiting to see whether it has just gone offline");
+
+    cluster.end_session(3).await;
+    doctor.wait_for_line(0, "has just gone offline: see ketcd cluster health");
 }
 
 #[test]
