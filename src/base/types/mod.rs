@@ -13,6 +13,7 @@
 //! | [`task`], [`maybe_future`] | starting tasks; a result that may be ready immediately |
 //! | [`memory`], [`quota`], [`throttle`] | limits of memory and of rates |
 //! | [`text`], [`words`] | untrusted text, numbers and lists in messages |
+//! | [`pattern`] | Kafka's regular expressions, translated for the `regex` crate |
 //! | [`checksum`] | CRC-32C, and text files with a checksum |
 //! | [`mirror`] | the mark of a topic that is a copy of another cluster's topic |
 //! | [`mutation`] | switches with which tests disable the guard of a rule |
@@ -29,6 +30,7 @@ pub mod memory;
 pub mod mirror;
 pub mod mutation;
 pub mod names;
+pub mod pattern;
 pub mod quota;
 pub mod random;
 pub mod task;

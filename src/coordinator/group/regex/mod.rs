@@ -2,14 +2,16 @@
 //! (KIP-1101).
 //!
 //! Kafka compiles patterns with RE2/J and requires a match of the *whole* topic name; internal topics match
-//! like all others. Like RE2, the `regex` crate is linear in the length of the name. [`re2`] translates the
-//! syntax differences.
+//! like all others. Like RE2, the `regex` crate is linear in the length of the name. [`translate`] bridges
+//! the syntax differences.
 
-mod re2;
+#[cfg(test)]
+mod syntax_tests;
 
 use std::sync::Arc;
 
 use ::regex::bytes::{Regex, RegexBuilder};
+use ketcd_base::types::pattern::{Dialect, translate};
 use ketcd_metadata::image::{ClusterImage, TopicImage};
 
 use super::command::{Name, VisibleTopics};
@@ -39,7 +41,7 @@ impl TopicPattern {
         let invalid = |reason: String| {
             format!("SubscribedTopicRegex `{pattern}` is not a valid regular expression: {reason}.")
         };
-        let translated = re2::translate(pattern).map_err(invalid)?;
+        let translated = translate(pattern, Dialect::Re2).map_err(invalid)?;
         RegexBuilder::new(&format!(r"\A(?:{translated})\z"))
             .size_limit(COMPILED_BYTES_MAX)
             .dfa_size_limit(AUTOMATON_BYTES_MAX)
