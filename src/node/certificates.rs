@@ -55,7 +55,23 @@ impl Security {
         let advertised = keys.advertised_listeners.iter().find(|one| Some(one.name.as_str()) == listener);
         let unreachable = advertised.and_then(|one| self.connect_to_itself(&one.name, &one.host));
         let found = [invalid(&in_use, now_ms), expiring(&in_use, now_ms)].into_iter().flatten();
-        found.chain(unreachable.map(|one| one.problem)).map(|problem| problem.text).collect()
+        let texts = found.chain(unreachable.map(|one| one.problem)).map(|problem| problem.text);
+        texts.chain(self.trusted_without_signing()).collect()
+    }
+
+    /// Warns of each certificate in a PEM trust store that is no CA, because it may be meant as one.
+    fn trusted_without_signing(&self) -> Vec<String> {
+        let mut subjects: Vec<String> =
+            self.listeners.values().flat_map(|tls| tls.trusted_without_signing()).collect();
+        subjects.sort_unstable();
+        subjects.dedup();
+        let warning = |subject| {
+            format!(
+                "the trusted certificate {subject} is no CA. Its owner can connect, but certificates that it \
+                 has signed are refused. If it is meant as a CA, issue it again with CA:TRUE and keyCertSign."
+            )
+        };
+        subjects.into_iter().map(warning).collect()
     }
 
     fn certificates(&self) -> Vec<InUse> {

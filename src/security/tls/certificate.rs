@@ -7,7 +7,7 @@ use rustls::pki_types::CertificateDer;
 use x509_cert::certificate::{CertificateInner, Raw, Version};
 use x509_cert::der::Decode as _;
 use x509_cert::der::oid::db::rfc5280::{ID_KP_CLIENT_AUTH, ID_KP_SERVER_AUTH};
-use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage};
+use x509_cert::ext::pkix::{BasicConstraints, ExtendedKeyUsage, KeyUsage};
 use x509_cert::time::Time;
 
 use crate::subject::subject;
@@ -101,12 +101,14 @@ pub fn has_issuer(certificate: &CertificateDer<'_>, issuer: &CertificateDer<'_>)
     })
 }
 
-/// Whether Java lets a trusted certificate sign others: it has `CA:TRUE`, or is self-signed and too old for
-/// extensions.
+/// Whether Java lets a trusted certificate sign others: it has `CA:TRUE` and no key usage that forbids
+/// it, or it is self-signed and too old for extensions.
 pub fn may_sign(der: &CertificateDer<'_>) -> bool {
     let Some(certificate) = parse(der) else { return false };
     let certificate = certificate.tbs_certificate();
     let constraints = certificate.get_extension::<BasicConstraints>().ok().flatten();
-    constraints.is_some_and(|(_, constraints)| constraints.ca)
+    let usage = certificate.get_extension::<KeyUsage>().ok().flatten();
+    let has_usage = usage.is_none_or(|(_, usage)| usage.key_cert_sign());
+    (has_usage && constraints.is_some_and(|(_, constraints)| constraints.ca))
         || (certificate.version() == Version::V1 && has_issuer(der, der))
 }

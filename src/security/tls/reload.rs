@@ -82,6 +82,11 @@ impl<S: Side> Tls<S> {
         self.current.load().certificate.clone()
     }
 
+    /// The subjects of the certificates in a PEM trust store that are trusted only for themselves.
+    pub fn trusted_without_signing(&self) -> Vec<String> {
+        self.current.load().stores.trust.as_ref().map(Store::subjects_that_sign_nothing).unwrap_or_default()
+    }
+
     /// Reads the files again. Returns whether they changed. Open connections are not affected, and after an
     /// error nothing is.
     pub fn reload(&self, now_ms: Millis) -> Result<bool, TlsError> {

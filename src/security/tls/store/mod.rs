@@ -16,6 +16,7 @@ use zeroize::Zeroizing;
 
 use super::{Passwords, Pem, TlsError, certificate};
 use crate::Secret;
+use crate::subject::subject;
 
 /// Largest file that is read.
 const FILE_BYTES_MAX: u64 = 4 << 20;
@@ -54,11 +55,16 @@ pub struct Trusted {
 }
 
 impl Trusted {
+    /// Trusts `certificates`. As in Java, only those of CAs may sign others.
+    fn of(certificates: impl IntoIterator<Item = CertificateDer<'static>>) -> Self {
+        let (authorities, peers) = certificates.into_iter().partition(certificate::may_sign);
+        Self { authorities, peers, revocation_lists: Vec::new() }
+    }
+
     /// The certificates that the operating system trusts.
     pub fn of_system() -> Self {
-        let mut authorities = rustls_native_certs::load_native_certs().certs;
-        authorities.retain(|certificate| webpki::anchor_from_trusted_cert(certificate).is_ok());
-        Self { authorities, ..Self::default() }
+        let all = rustls_native_certs::load_native_certs().certs.into_iter();
+        Self::of(all.filter(|certificate| webpki::anchor_from_trusted_cert(certificate).is_ok()))
     }
 }
 
@@ -170,11 +176,16 @@ impl Store {
             Content::Pkcs12(bytes) => pkcs12::entries(bytes, password)?,
             Content::Jks(bytes) => jks::entries(bytes, password)?,
         };
-        // As in Java, the certificate of a key is trusted but its chain is not, and only a CA may sign.
+        // As in Java, the certificate of a key is trusted but its chain is not.
         let of_keys = entries.keys.into_iter().filter_map(|entry| entry.chain.into_iter().next());
-        let (authorities, peers) =
-            entries.trusted.into_iter().chain(of_keys).partition(certificate::may_sign);
-        Ok(Trusted { authorities, peers, revocation_lists: Vec::new() })
+        Ok(Trusted::of(entries.trusted.into_iter().chain(of_keys)))
+    }
+
+    /// The subjects of the certificates in a PEM trust store that may not sign others. Such a file is often
+    /// meant to be a list of CAs, whereas `keytool` is the usual way to trust a single certificate.
+    pub fn subjects_that_sign_nothing(&self) -> Vec<String> {
+        let Content::Pem(text) = &self.content else { return Vec::new() };
+        pem::trusted(text.reveal()).unwrap_or_default().peers.iter().filter_map(subject).collect()
     }
 }
 

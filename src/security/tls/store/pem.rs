@@ -23,7 +23,7 @@ pub fn key_and_chain(text: &str, password: Password<'_>) -> Result<KeyAndChain, 
     Ok(KeyAndChain { key, chain })
 }
 
-/// Every certificate of a PEM file may sign others, also without `CA:TRUE`: CAs without it are in use.
+/// Reads the certificates and the revocation lists of a trust store.
 pub fn trusted(text: &str) -> Result<Trusted, TlsError> {
     // Such a certificate comes with uses that OpenSSL allows or rejects, which would be ignored here.
     if text.contains("BEGIN TRUSTED CERTIFICATE") {
@@ -33,7 +33,7 @@ pub fn trusted(text: &str) -> Result<Trusted, TlsError> {
     let lists = CertificateRevocationListDer::pem_slice_iter(plain.reveal().as_bytes());
     let revocation_lists =
         lists.collect::<Result<_, _>>().map_err(|error| malformed("a revocation list", error));
-    Ok(Trusted { authorities: certificates(&plain)?, peers: Vec::new(), revocation_lists: revocation_lists? })
+    Ok(Trusted { revocation_lists: revocation_lists?, ..Trusted::of(certificates(&plain)?) })
 }
 
 fn certificates(text: &Secret) -> Result<Vec<CertificateDer<'static>>, TlsError> {

@@ -1,6 +1,6 @@
 //! The kinds of certificates that Java accepts and webpki does not, and those that neither may accept.
 
-use rcgen::ExtendedKeyUsagePurpose;
+use rcgen::{ExtendedKeyUsagePurpose, KeyUsagePurpose};
 use rustls::pki_types::pem::PemObject as _;
 use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
@@ -79,6 +79,31 @@ fn certificate_in_the_trust_store_needs_valid_times_and_usage() {
     ] {
         for verdict in verdicts(&identity, &identity) {
             assert!(verdict.as_ref().is_err_and(|error| error.contains(why)), "{verdict:?}");
+        }
+    }
+}
+
+#[test]
+fn only_a_ca_in_the_trust_store_signs() {
+    let ca = IsCa::Ca(BasicConstraints::Unconstrained);
+    for (is_ca, usage, signs) in [
+        (IsCa::ExplicitNoCa, None, false),
+        (IsCa::NoCa, None, false),
+        (ca, Some(KeyUsagePurpose::DigitalSignature), false),
+        (ca, Some(KeyUsagePurpose::KeyCertSign), true),
+    ] {
+        let key = KeyPair::generate().unwrap();
+        let mut params = CertificateParams::new(vec!["localhost".to_owned()]).unwrap();
+        params.is_ca = is_ca;
+        params.key_usages = Vec::from_iter(usage);
+        let pem = params.self_signed(&key).unwrap().pem();
+        assert_eq!(verdicts(&(key.serialize_pem() + &pem), &pem), vec![Ok(()); 4]);
+
+        let partner = Authority { pem, issuer: Issuer::new(params, key) };
+        for admin in [partner.identity("admin"), partner.identity("admin") + &partner.pem] {
+            for verdict in verdicts(&admin, &partner.pem) {
+                assert_eq!(verdict.is_ok(), signs, "{is_ca:?} {usage:?}: {verdict:?}");
+            }
         }
     }
 }
