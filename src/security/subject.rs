@@ -75,19 +75,18 @@ fn text(attribute: &AttributeTypeAndValue) -> Option<String> {
 
 /// Escapes a value as Java does (`AVA.toRFC2253String`), which escapes more characters than the RFC asks for.
 fn escaped(value: &str) -> String {
-    let inner = value.trim_matches(' ');
-    let (lead, trail) = match value.find(|c| c != ' ') {
-        Some(lead) => (lead, value.len() - lead - inner.len()),
-        None => (value.len(), 0),
-    };
-    let mut text = "\\ ".repeat(lead);
-    for c in inner.chars() {
-        if ",=+<>#;\"\\".contains(c) {
-            text.push('\\');
+    let is_blank = |c: char| c == ' ' || c == '\r';
+    let inner =
+        value.len() - value.trim_start_matches(is_blank).len()..value.trim_end_matches(is_blank).len();
+    let mut text = String::new();
+    for (at, c) in value.char_indices() {
+        match c {
+            '\0' => text.push_str(r"\00"),
+            _ if ",=+<>#;\"\\".contains(c) || !inner.contains(&at) => text.extend(['\\', c]),
+            _ => text.push(c),
         }
-        text.push(c);
     }
-    text + &"\\ ".repeat(trail)
+    text
 }
 
 #[cfg(test)]

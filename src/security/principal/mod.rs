@@ -1,11 +1,18 @@
 //! The name of a client in ACLs, and how it follows from a certificate (`SslPrincipalMapper`).
 
+mod replacement;
+
 use std::fmt;
 use std::sync::Arc;
 
+use ketcd_base::types::pattern::{Dialect, translate};
 use regex::Regex;
 
+use self::replacement::{NoSuchGroup, Replacement};
+
 const USER: &str = "User:";
+/// The characters that end a line in Java. Its `.` and `$` treat them otherwise than the `regex` crate does.
+const LINE_BREAKS: [char; 5] = ['\n', '\r', '\u{85}', '\u{2028}', '\u{2029}'];
 
 /// A client's identity: `User:` and its name.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -47,8 +54,53 @@ pub struct MappingRules(Vec<Rule>);
 enum Rule {
     /// The distinguished name itself.
     Default,
-    /// The replacement, if the pattern matches the whole name.
-    Replace { pattern: Regex, replacement: String, case: Case },
+    Replace(Box<Substitution>),
+}
+
+/// A `RULE:`. As in Kafka, it applies if the pattern can match the whole name. It then replaces each match
+/// that a search finds, and the first of these may be shorter than the name.
+#[derive(Debug, Clone)]
+struct Substitution {
+    whole_name: Regex,
+    pattern: Regex,
+    replacement: Replacement,
+    case: Case,
+    /// Why the rule may not give the name that its author expects.
+    doubt: Option<String>,
+}
+
+impl Substitution {
+    fn new(pattern: &str, replacement: &str, case: Case) -> Result<Self, RuleError> {
+        let translated = translate(pattern, Dialect::Java).map_err(RuleError::Untranslatable)?;
+        let compiled = Regex::new(&translated)?;
+        Ok(Self {
+            whole_name: Regex::new(&format!(r"\A(?:{translated})\z"))?,
+            replacement: Replacement::parse(replacement, &compiled)?,
+            doubt: doubt(pattern, replacement, &compiled),
+            pattern: compiled,
+            case,
+        })
+    }
+
+    fn apply(&self, distinguished_name: &str) -> String {
+        let name = self.replacement.replace_all(&self.pattern, distinguished_name);
+        match self.case {
+            Case::Same => name,
+            Case::Lower => name.to_lowercase(),
+            Case::Upper => name.to_uppercase(),
+        }
+    }
+}
+
+/// Says why a rule may give a surprising name, if its text suggests that.
+fn doubt(pattern: &str, replacement: &str, compiled: &Regex) -> Option<String> {
+    let ends_with_name = ["$", ".*", ".+"].iter().any(|end| pattern.trim_end_matches(')').ends_with(end));
+    let matches_again = compiled.is_match("") && !pattern.starts_with('^');
+    if !ends_with_name || matches_again {
+        return Some(format!("the pattern {pattern} lacks ^ or $, so it may replace parts of a subject"));
+    }
+    let has_backslash = replacement.replace(r"\/", "").contains('\\');
+    has_backslash.then(|| format!("a backslash in the replacement {replacement} only quotes what follows it"))
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -92,6 +144,10 @@ enum RuleError {
     UnendedReplacement,
     #[error("has no valid pattern: {0}")]
     InvalidPattern(#[from] regex::Error),
+    #[error("has a pattern that ketcd cannot match as Java does: {0}")]
+    Untranslatable(String),
+    #[error(transparent)]
+    Replacement(#[from] NoSuchGroup),
 }
 
 impl MappingRules {
@@ -113,19 +169,26 @@ impl MappingRules {
         Ok(if rules.is_empty() { Self::default() } else { Self(rules) })
     }
 
-    /// The principal of a distinguished name (RFC 2253). `None` if no rule matches.
+    /// The principal of a distinguished name (RFC 2253). `None` if no rule matches, or if a pattern would
+    /// have to decide about a name with a line break.
     pub fn apply(&self, distinguished_name: &str) -> Option<Principal> {
-        self.0.iter().find_map(|rule| match rule {
-            Rule::Default => Some(Principal::user(distinguished_name)),
-            Rule::Replace { pattern, replacement, case } => {
-                let mut name = String::new();
-                pattern.captures(distinguished_name)?.expand(replacement, &mut name);
-                Some(Principal::user(&match case {
-                    Case::Same => name,
-                    Case::Lower => name.to_lowercase(),
-                    Case::Upper => name.to_uppercase(),
-                }))
+        for rule in &self.0 {
+            let Rule::Replace(rule) = rule else { return Some(Principal::user(distinguished_name)) };
+            if distinguished_name.contains(LINE_BREAKS) {
+                return None;
             }
+            if rule.whole_name.is_match(distinguished_name) {
+                return Some(Principal::user(&rule.apply(distinguished_name)));
+            }
+        }
+        None
+    }
+
+    /// Says of each rule that may give a surprising name why it may.
+    pub fn doubts(&self) -> impl Iterator<Item = &str> {
+        self.0.iter().filter_map(|rule| match rule {
+            Rule::Default => None,
+            Rule::Replace(rule) => rule.doubt.as_deref(),
         })
     }
 }
@@ -142,43 +205,21 @@ fn parse_rule(text: &str) -> Result<(Rule, &str), RuleError> {
         Some('U') => (Case::Upper, rest.get(1..).unwrap_or_default()),
         _ => (Case::Same, rest),
     };
-    let pattern = Regex::new(&format!("^(?:{pattern})$"))?;
-    Ok((Rule::Replace { pattern, replacement: with_braces(&replacement), case }, rest))
+    Ok((Rule::Replace(Box::new(Substitution::new(pattern, replacement, case)?)), rest))
 }
 
 /// Splits at the first `/` that is not escaped.
-fn until_slash(text: &str) -> Option<(String, &str)> {
-    let mut part = String::new();
+fn until_slash(text: &str) -> Option<(&str, &str)> {
     let mut characters = text.char_indices();
     while let Some((at, character)) = characters.next() {
-        match character {
-            '/' => return Some((part, text.get(at + 1..)?)),
-            '\\' => {
-                let (_, escaped) = characters.next()?;
-                if escaped != '/' {
-                    part.push('\\');
-                }
-                part.push(escaped);
-            }
-            _ => part.push(character),
+        if character == '/' {
+            return Some((text.get(..at)?, text.get(at + 1..)?));
+        }
+        if character == '\\' {
+            characters.next()?;
         }
     }
     None
-}
-
-/// Writes Java's `$1` as `${1}`: the crate `regex` would take `$1a` for a group called `1a`.
-fn with_braces(replacement: &str) -> String {
-    let mut text = String::new();
-    let mut characters = replacement.chars().peekable();
-    while let Some(character) = characters.next() {
-        text.push(character);
-        if character == '$'
-            && let Some(digit) = characters.next_if(char::is_ascii_digit)
-        {
-            text.extend(['{', digit, '}']);
-        }
-    }
-    text
 }
 
 #[cfg(test)]
