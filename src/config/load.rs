@@ -12,7 +12,7 @@ use super::key::Support;
 use super::merge::{Merger, Setting, Settings};
 use super::problem::{ConfigErrors, Problem, Severity};
 use super::registry::{AdvertisedListener, BROKER_KEYS, BrokerConfig};
-use super::security::{plug_ins, unused};
+use super::security::{plug_ins, restrictions, unused};
 use super::sources::origin::{Entry, Mode, Origin, ReadText};
 use super::sources::{advertised, environment, machine, properties, toml_file};
 use super::{broker, listeners, value};
@@ -77,7 +77,8 @@ pub fn load(options: &LoadOptions) -> Result<Config, ConfigErrors> {
     let Merger { settings, mut problems, advertised_files, without_effect, .. } = merge(options);
     let broker = broker::build(&options.env, &options.read, &settings, &mut problems);
     unused::check(&settings, &broker, &mut problems);
-    problems.extend(plug_ins::warnings(&settings));
+    problems.extend(plug_ins::refusals(&settings));
+    problems.extend(restrictions::refusals(&settings));
     if problems.iter().any(|problem| problem.severity == Severity::Error) {
         return Err(ConfigErrors { problems });
     }
@@ -135,11 +136,12 @@ fn read_variables(variables: &BTreeMap<String, String>, merger: &mut Merger<'_>)
     match location.load(&**merger.read) {
         Ok(file) => merger.settings.jaas_file = file,
         // The file may be meant only for ZooKeeper, so the broker starts if it can do without.
-        Err(error) => merger.problems.push(
-            Problem::warning(error.to_string())
-                .at(&Origin::Env { name: location.variable.to_owned() })
-                .detail("the users in this file cannot log in"),
-        ),
+        Err(error) => {
+            let origin = Origin::Env { name: location.variable.to_owned() };
+            let problem = Problem::warning(error.to_string()).at(&origin);
+            merger.problems.push(problem.detail("the users in this file cannot log in"));
+            merger.settings.broken_jaas_file = Some(origin);
+        }
     }
 }
 

@@ -128,10 +128,10 @@ fn check_password(context: &RequestContext, user: String, password: Secret) -> M
     }))
 }
 
-/// Whether this is the password of a user in `sasl`, or else in etcd.
+/// Whether this is the password of a user that `sasl` lists. If it lists none, the users in etcd count.
 pub async fn has_password(broker: &Broker, sasl: Option<&SaslConfig>, user: &str, password: Secret) -> bool {
-    if let Some(expected) = sasl.and_then(|sasl| sasl.plain_users.get(user)) {
-        return expected.equals(&password);
+    if let Some(listed) = sasl.map(|sasl| &sasl.plain_users).filter(|listed| !listed.is_empty()) {
+        return listed.get(user).is_some_and(|expected| expected.equals(&password));
     }
     // The check takes as long for a user that does not exist.
     let unknown_user =
@@ -181,7 +181,8 @@ fn succeed(
     let left_ms = expires_ms.map(|expires_ms| expires_ms.saturating_sub(context.broker.cx.clock.now_ms()));
     let valid_for = left_ms.map(|left_ms| Duration::from_millis(u64::try_from(left_ms).unwrap_or(0)));
     let sasl = context.listener().and_then(|listener| listener.security.sasl.as_ref());
-    let session = sasl.and_then(|sasl| sasl.max_session).into_iter().chain(valid_for).min();
+    let limit = sasl.and_then(|sasl| sasl.max_sessions.get(&mechanism).copied());
+    let session = limit.into_iter().chain(valid_for).min();
     // The client authenticates again between 85 % and 95 % of this time (KIP-368).
     let expires = session.map(|session| context.broker.cx.clock.elapsed().saturating_add(session));
     let client = Client { by_token, expires, ..Principal::user(user).into() };

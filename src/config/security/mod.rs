@@ -3,8 +3,10 @@
 //! A key can have another value for one listener, and for one SASL mechanism there: `listener.name.NAME.KEY`,
 //! `listener.name.NAME.MECHANISM.sasl.jaas.config`.
 
-mod oauth;
+pub(super) mod oauth;
+mod plain;
 pub(super) mod plug_ins;
+pub(super) mod restrictions;
 pub(super) mod unused;
 
 use std::time::Duration;
@@ -45,6 +47,18 @@ impl Keys<'_> {
         Problem::error(what).at(&self.settings.origin_of_listener(self.listener, name))
     }
 
+    /// The value of `name` for one mechanism, which Kafka takes before the value for the whole listener.
+    fn value_of_mechanism(&self, mechanism: Mechanism, name: &str) -> Value {
+        self.settings.value_of_listener(self.listener, Some(mechanism), name)
+    }
+
+    fn problem_of_mechanism(&self, mechanism: Mechanism, name: &str, what: String) -> Problem {
+        match self.settings.setting_of_listener(self.listener, Some(mechanism), name) {
+            Some(setting) => Problem::error(what).at(&setting.origin),
+            None => self.problem(name, what),
+        }
+    }
+
     /// As in Kafka, the key of a listener replaces the JAAS file. The key for all listeners, which Kafka
     /// lacks, adds to the file.
     fn jaas(&self, mechanism: Mechanism, problems: &mut Vec<Problem>) -> Option<JaasConfig> {
@@ -62,8 +76,7 @@ impl Keys<'_> {
 
     fn jaas_of_key(&self, mechanism: Mechanism, problems: &mut Vec<Problem>) -> Option<JaasConfig> {
         let name = "sasl.jaas.config";
-        let text: Option<String> =
-            self.settings.value_of_listener(self.listener, Some(mechanism), name).into();
+        let text: Option<String> = self.value_of_mechanism(mechanism, name).into();
         let help = "org.apache.kafka.common.security.plain.PlainLoginModule required username=\"USER\" \
              password=\"PASSWORD\";";
         match JaasConfig::parse(&text?) {
@@ -113,16 +126,13 @@ impl Keys<'_> {
                 )),
             }
         }
-        let config =
-            mechanisms.contains(&Mechanism::Plain).then(|| self.jaas(Mechanism::Plain, problems)).flatten();
+        let plain_users = mechanisms.contains(&Mechanism::Plain).then(|| self.plain_users(problems));
         let tokens = mechanisms.contains(&Mechanism::OauthBearer).then(|| self.tokens(problems)).flatten();
-        SaslConfig {
-            tokens,
-            mechanisms,
-            plain_users: config.map(|config| config.plain_users()).unwrap_or_default(),
-            max_session: Some(Duration::from(self.value("connections.max.reauth.ms")))
-                .filter(|time| !time.is_zero()),
-        }
+        let sessions = mechanisms.iter().map(|mechanism| {
+            (*mechanism, Duration::from(self.value_of_mechanism(*mechanism, "connections.max.reauth.ms")))
+        });
+        let max_sessions = sessions.filter(|(_, time)| !time.is_zero()).collect();
+        SaslConfig { tokens, mechanisms, plain_users: plain_users.unwrap_or_default(), max_sessions }
     }
 }
 
@@ -153,8 +163,8 @@ pub(super) fn of_listener(
     }
     let rules = if tls.is_some() { keys.text("ssl.principal.mapping.rules") } else { None };
     let rules = rules.unwrap_or_default();
+    let key = "ssl.principal.mapping.rules";
     let principals = MappingRules::parse(&rules).unwrap_or_else(|why| {
-        let key = "ssl.principal.mapping.rules";
         let example = "RULE:^CN=([^,]+).*$/$1/,DEFAULT";
         problems.push(
             keys.problem(key, format!("{key} is malformed: {why}"))
@@ -163,6 +173,12 @@ pub(super) fn of_listener(
         );
         MappingRules::default()
     });
+    problems.extend(principals.doubts().map(|doubt| {
+        Problem::warning(format!("{key} may give unexpected user names on listener {name}"))
+            .at(&settings.origin_of_listener(name, key))
+            .detail(doubt)
+            .help("the names are those that Kafka gives: check that your ACLs and super.users have them")
+    }));
     ListenerSecurity { tls, principals, sasl: protocol.has_sasl().then(|| keys.sasl(problems)) }
 }
 
@@ -219,7 +235,9 @@ fn broker_credentials(keys: &Keys<'_>, problems: &mut Vec<Problem>) -> Option<Cr
         )));
     }
     let (user, password) = login?;
-    Some(Credentials { mechanism, user: user.to_owned(), password: password.into() })
+    let credentials = Credentials { mechanism, user: user.to_owned(), password: password.into() };
+    problems.extend(keys.refusal_of_brokers(&credentials));
+    Some(credentials)
 }
 
 /// The access settings; `None` if no authorizer is set.

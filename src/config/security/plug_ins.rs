@@ -1,8 +1,8 @@
 //! Finds the Java classes with which a Kafka broker protects itself, such as an authorizer or a topic policy.
 //!
 //! ketcd has the function of Kafka's own classes built in. It cannot run any other class, which this module
-//! calls a *plug-in*. A broker refuses most settings that name one (`unused.rs`). It starts with a plug-in as
-//! its authorizer or token validator, and warns that the rules of that class do not apply.
+//! calls a *plug-in*. A broker does not start with a plug-in as its authorizer or token validator. It refuses
+//! the other plug-ins where a listener would use them (`unused.rs`).
 
 use crate::merge::{Setting, Settings, listener_id};
 use crate::problem::Problem;
@@ -20,11 +20,12 @@ struct ClassKey {
     built_in: &'static [&'static str],
     /// What it means for clients that a plug-in does not run.
     consequence: &'static str,
-    /// What the operator does if a broker starts with a plug-in. `None` if a broker refuses the plug-in.
+    /// What the operator does about a plug-in that a broker always refuses. `None` if the registry declares
+    /// the setting as refused, and has the repair.
     repair: Option<&'static str>,
 }
 
-const CLASS_KEYS: [ClassKey; 9] = [
+const CLASS_KEYS: [ClassKey; 11] = [
     ClassKey {
         name: AUTHORIZER,
         built_in: &[
@@ -37,7 +38,7 @@ const CLASS_KEYS: [ClassKey; 9] = [
         ],
         consequence: "the rules of that authorizer do not apply, and only ACLs decide what a client may do",
         repair: Some(
-            "write its rules as ACLs with `ketcd acl add`, and restart with \
+            "write its rules as ACLs with `ketcd acl add`, and set \
              authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
         ),
     },
@@ -50,7 +51,7 @@ const CLASS_KEYS: [ClassKey; 9] = [
         consequence: "tokens that this validator would reject can log in",
         repair: Some(
             "limit the accepted tokens with sasl.oauthbearer.expected.issuer and \
-             sasl.oauthbearer.expected.audience, and restart without the setting for the validator",
+             sasl.oauthbearer.expected.audience, and remove the setting for the validator",
         ),
     },
     ClassKey {
@@ -98,6 +99,18 @@ const CLASS_KEYS: [ClassKey; 9] = [
         name: "security.providers",
         built_in: &[],
         consequence: "ketcd uses its own algorithms for TLS and logins",
+        repair: None,
+    },
+    ClassKey {
+        name: "ssl.provider",
+        built_in: &["SunJSSE"],
+        consequence: "only ketcd's ssl.* settings decide which algorithms and certificates are accepted",
+        repair: None,
+    },
+    ClassKey {
+        name: "ssl.trustmanager.algorithm",
+        built_in: &["PKIX", "SunPKIX", "SunX509", "X509", "X.509"],
+        consequence: "only ketcd's trust store decides which certificates are trusted",
         repair: None,
     },
 ];
@@ -148,22 +161,16 @@ impl PlugIn {
         self.key.consequence
     }
 
-    /// Says what the operator does about a broker that has started with this plug-in. Returns `None` if a
-    /// broker refuses the plug-in wherever it would have an effect.
-    pub const fn repair(&self) -> Option<&'static str> {
-        self.key.repair
-    }
-
-    fn warning(&self) -> Option<Problem> {
+    fn refusal(&self) -> Option<Problem> {
         let headline = format!("{} = {:?} is a Java class, which ketcd cannot run", self.setting, self.class);
-        let problem = Problem::warning(headline).about(&self.setting).at(&self.origin);
-        Some(problem.detail(self.consequence()).help(self.repair()?))
+        let problem = Problem::error(headline).about(&self.setting).at(&self.origin);
+        Some(problem.detail(self.consequence()).help(self.key.repair?))
     }
 }
 
-/// Returns a warning for each plug-in with which a broker starts.
-pub fn warnings(settings: &Settings) -> Vec<Problem> {
-    PlugIn::all_in(settings).iter().filter_map(PlugIn::warning).collect()
+/// Returns an error for each authorizer and token validator that is a plug-in.
+pub fn refusals(settings: &Settings) -> Vec<Problem> {
+    PlugIn::all_in(settings).iter().filter_map(PlugIn::refusal).collect()
 }
 
 /// Whether `class` is one of Kafka's own classes for the setting called `name`.

@@ -170,7 +170,7 @@ fn other_variables_are_ignored_listed_or_named_in_a_warning() {
         ("KETCD_SERVICE_HOST", "10.0.0.1"),
         ("KAFKA_LOG4J_APPENDERS", "x"),
         ("KAFKA_HEAP_OPTS", "-Xmx1G"),
-        ("KAFKA_LISTENER_NAME_IN_MAX_CONNECTIONS", "5"),
+        ("KAFKA_LISTENER_NAME_IN_NUM_NETWORK_THREADS", "5"),
         ("KAFKA_LISTENER_NAME_OUT__SSL_SSL_KEYSTORE_TYPE", "PEM"),
         ("KAFKA_CREATE_TOPICS", "a:one"),
         ("KAFKA_BANNER", "a"),
@@ -181,7 +181,7 @@ fn other_variables_are_ignored_listed_or_named_in_a_warning() {
     for name in [
         "KAFKA_HEAP_OPTS",
         "KAFKA_LOG4J_APPENDERS",
-        "listener.name.in.max.connections",
+        "listener.name.in.num.network.threads",
         "listener.name.out.ssl.ssl.keystore.type",
     ] {
         assert!(ignored.iter().any(|one| one == name), "{name} is not in {ignored:?}");

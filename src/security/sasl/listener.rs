@@ -64,10 +64,11 @@ impl ListenerSecurity {
 pub struct SaslConfig {
     /// The mechanisms that clients may use.
     pub mechanisms: Vec<Mechanism>,
-    /// Users of PLAIN besides those in etcd: `user_NAME` in `sasl.jaas.config`.
+    /// All users of PLAIN, from `user_NAME` in `sasl.jaas.config`. If there are none, the SCRAM users in etcd
+    /// can log in with PLAIN.
     pub plain_users: BTreeMap<String, Secret>,
-    /// Time after which clients must authenticate again; `None`: never.
-    pub max_session: Option<Duration>,
+    /// The time after which clients must authenticate again, for each mechanism that has such a limit.
+    pub max_sessions: BTreeMap<Mechanism, Duration>,
     /// What tokens must have and where their keys are, if OAUTHBEARER is enabled.
     pub tokens: Option<(TokenRules, KeyProvider)>,
 }

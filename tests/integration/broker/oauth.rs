@@ -93,6 +93,8 @@ impl Provider {
             "listeners=PLAINTEXT://127.0.0.1:0,SASL_PLAINTEXT://127.0.0.1:0".to_owned(),
             "sasl.enabled.mechanisms=OAUTHBEARER".to_owned(),
             "connection.failed.authentication.delay.ms=0".to_owned(),
+            "listener.name.sasl_plaintext.oauthbearer.sasl.oauthbearer.expected.audience=kafka".to_owned(),
+            "sasl.oauthbearer.expected.issuer=shop".to_owned(),
             format!("sasl.oauthbearer.jwks.endpoint.url={}{path}", self.url),
             "listener.name.sasl_plaintext.oauthbearer.sasl.server.callback.handler.class=\
              org.apache.kafka.common.security.oauthbearer.OAuthBearerValidatorCallbackHandler"
@@ -127,13 +129,36 @@ async fn error_of_start(settings: &[String]) -> String {
 }
 
 async fn log_in(broker: &OwnBroker, signer: &Signer, key_id: &str) -> Result<BrokerConn, ClientError> {
-    let claims = json!({"sub": "alice", "exp": now_ms() / 1000 + 3600});
+    log_in_for("kafka", broker, signer, key_id).await
+}
+
+async fn log_in_for(
+    audience: &str,
+    broker: &OwnBroker,
+    signer: &Signer,
+    key_id: &str,
+) -> Result<BrokerConn, ClientError> {
+    let claims = json!({"sub": "alice", "aud": audience, "iss": "shop", "exp": now_ms() / 1000 + 3600});
     let password = signer.sign(&json!({"alg": "ES256", "kid": key_id}), &claims).into();
     let credentials = Credentials { mechanism: Mechanism::OauthBearer, user: String::new(), password };
     let security =
         ClientSecurity::load(ClientSettings { tls: None, credentials: Some(credentials) }).unwrap();
     BrokerConn::connect_as(&security, &broker.node().listeners()[1].address.to_string(), "tests", TIMEOUT)
         .await
+}
+
+#[tokio::test]
+async fn token_for_another_application_is_refused_also_if_an_unverified_audience_is_allowed() {
+    let signer = Signer::generate();
+    let provider = Provider::start(signer.key("1"), None).await;
+    let mut settings = provider.settings("/keys");
+    settings.push("sasl.oauthbearer.allow.unverified.audience=true".to_owned());
+    let (broker, _data) = start(&settings).await;
+
+    log_in_for("kafka", &broker, &signer, "1").await.unwrap();
+    let error = log_in_for("wiki", &broker, &signer, "1").await.unwrap_err();
+    assert!(error.to_string().contains("another audience"), "{error}");
+    broker.stop().await;
 }
 
 #[tokio::test]
@@ -244,7 +269,7 @@ async fn only_the_authority_among_the_options_of_the_login_module_is_trusted() {
 async fn command_gets_its_token_with_the_client_credentials_of_its_file() {
     let signer = Signer::generate();
     let provider = Provider::start(signer.key("k"), None).await;
-    let claims = json!({"sub": "app", "exp": now_ms() / 1000 + 3600});
+    let claims = json!({"sub": "app", "aud": "kafka", "iss": "shop", "exp": now_ms() / 1000 + 3600});
     provider.state.lock().token = signer.sign(&json!({"alg": "ES256", "kid": "k"}), &claims);
     let (broker, _data) = start(&provider.settings("/keys")).await;
 

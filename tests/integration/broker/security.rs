@@ -77,10 +77,8 @@ impl SecureBroker {
              127.0.0.1:0",
             "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
             "super.users=User:admin;User:ann",
-            "scram.initial.users=admin=secret,bob=builder",
+            "scram.initial.users=admin=secret,ann=pass,bob=builder",
             "sasl.enabled.mechanisms=PLAIN,SCRAM-SHA-256,SCRAM-SHA-512",
-            "sasl.jaas.config=org.apache.kafka.common.security.plain.PlainLoginModule required \
-             user_ann=\"pass\";",
             "ssl.client.auth=requested",
             "ssl.principal.mapping.rules=RULE:^CN=(.*)$/$1/,DEFAULT",
             &identity,
@@ -96,7 +94,7 @@ impl SecureBroker {
         listeners.iter().find(|bound| *bound.name == *listener).unwrap().address.to_string()
     }
 
-    async fn connect(
+    pub async fn connect(
         &self,
         listener: &str,
         user: Option<(Mechanism, &str, &str)>,
@@ -174,7 +172,7 @@ async fn users_log_in_with_every_mechanism() {
             (Mechanism::Plain, "bob", "wrong"),
             (sha256, "bob", "wrong"),
             (sha256, "nobody", "builder"),
-            (sha512, "ann", "pass"),
+            (sha512, "ann", "wrong"),
         ] {
             let error = secured.connect(listener, Some(user)).await.unwrap_err();
             let has_reason = error.to_string().contains("wrong user or password");

@@ -97,6 +97,10 @@ final class Settings {
         if (PERMISSIVE_AUTHORIZER.equals(settings.get(AUTHORIZER))) {
             settings.put("allow.everyone.if.no.acl.found", "true");
         }
+        // Some tests watch Kafka's authorizer through a subclass, with which ketcd would not start.
+        if (hasAuthorizer()) {
+            settings.put(AUTHORIZER, "org.apache.kafka.metadata.authorizer.StandardAuthorizer");
+        }
     }
 
     private static String text(Object value) {

@@ -110,6 +110,7 @@ fn logs_in_with_a_token(family: Family) {
             "sasl.mechanism.inter.broker.protocol=SCRAM-SHA-512",
             "sasl.jaas.config=ScramLoginModule required username=\"broker\" password=\"internal\";",
             "sasl.oauthbearer.expected.audience=kafka",
+            "sasl.oauthbearer.allow.unverified.issuer=true",
             &format!("sasl.oauthbearer.jwks.endpoint.url=file://{}", keys.display()),
         ],
     );

@@ -1,13 +1,11 @@
-//! The Java classes that protect a Kafka broker do not vanish in silence.
+//! The Java classes and the settings that protect a Kafka broker do not vanish in an adoption.
 
 use std::fs;
 
-use harness::etcd::Release;
+use harness::directory;
 use harness::program::ketcd;
-use harness::{Broker, Etcd, directory, eventually_blocking};
-use serde_json::Value;
-
-use crate::process::or_skip;
+use harness::tokens::Signer;
+use serde_json::json;
 
 const STANDARD: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const OPA: &str = "authorizer.class.name=org.openpolicyagent.kafka.OpaAuthorizer";
@@ -36,62 +34,59 @@ fn check_refuses_a_foreign_authorizer_until_both_files_name_kafkas_own() {
 }
 
 #[test]
-fn check_lists_each_plug_in_that_only_kafka_has() {
+fn check_refuses_each_plug_in_that_only_kafka_has() {
     for setting in [
         "create.topic.policy.class.name",
         "alter.config.policy.class.name",
         "client.quota.callback.class",
-        "principal.builder.class",
+        "ssl.trustmanager.algorithm",
         "ssl.engine.factory.class",
         "security.providers",
         "sasl.oauthbearer.jwt.validator.class",
         "listener.name.outside.plain.sasl.server.callback.handler.class",
     ] {
         let (code, text) = check(&format!("{setting}=com.example.Guard"), "");
-        let lines: Vec<&str> = text.lines().filter(|line| line.contains(setting)).collect();
-        assert!(code == 0 && lines.len() == 1 && lines[0].contains("com.example.Guard"), "{text}");
+        assert!(code == 1 && text.contains(&format!("remove {setting} from Kafka's settings")), "{text}");
     }
 }
 
 #[test]
-fn foreign_token_validator_is_a_warning_and_kafkas_own_is_none() {
-    let home = directory();
-    let path = home.path().join("server.properties");
-    for (class, warns) in [
-        ("com.example.Claims", true),
-        ("org.apache.kafka.common.security.oauthbearer.BrokerJwtValidator", false),
-    ] {
-        let settings = format!("etcd.endpoints=embedded\nsasl.oauthbearer.jwt.validator.class={class}\n");
-        fs::write(&path, settings).unwrap();
-        let (code, text) = ketcd(&["config", "check", path.to_str().unwrap()]);
-        assert!(code == 0 && text.contains("would reject can log in") == warns, "{text}");
-    }
+fn check_only_lists_a_principal_builder_if_there_are_no_acls() {
+    let (code, text) = check("principal.builder.class=com.example.Guard", "");
+    assert!(code == 0 && text.contains("cannot run com.example.Guard"), "{text}");
 }
 
-#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
-async fn broker_with_a_foreign_authorizer_enforces_acls_and_warns_in_its_log_and_in_health() {
-    let Some(etcd) = or_skip(Etcd::start(Release::Current).await) else { return };
-    let home = directory();
-    let brokers = [("node.id=1", STANDARD), ("node.id=2", OPA)].map(|(id, authorizer)| {
-        let settings = [id, authorizer, "allow.everyone.if.no.acl.found=true", "etcd.insecure=true"];
-        Broker::on_etcd(&home.path().join(&id[8..]), &etcd.endpoint(), &settings).started()
-    });
-    assert_eq!(brokers[0].lines_with(0, "cannot run"), 0);
-    assert!(brokers[1].lines_with(0, "OpaAuthorizer") > 0, "{}", brokers[1].output());
+#[test]
+fn check_refuses_settings_that_admit_more_than_kafkas_until_they_are_repaired() {
+    let sasl =
+        "listeners=PLAINTEXT://localhost:9092,SASL_PLAINTEXT://localhost:9093\nsasl.enabled.mechanisms";
+    let plain = format!("{sasl}=PLAIN");
+    let list = "listener.name.sasl_plaintext.plain.sasl.jaas.config=PlainLoginModule required user_ops=one;";
+    let folder = directory();
+    let keys = folder.path().join("keys");
+    fs::write(&keys, json!({"keys": [Signer::generate().key("1")]}).to_string()).unwrap();
+    let oauth = format!(
+        "{sasl}=OAUTHBEARER\nsasl.oauthbearer.jwks.endpoint.url=file://{}\n\
+         sasl.oauthbearer.allow.unverified.issuer=true",
+        keys.display()
+    );
+    let any = format!("{oauth}\nsasl.oauthbearer.allow.unverified.audience=true");
+    let audience = "sasl.oauthbearer.expected.audience=kafka";
+    let issuer = "sasl.oauthbearer.expected.issuer=shop";
+    let past = "log.message.timestamp.before.max.ms=7200000";
 
-    for asked in &brokers {
-        let text = eventually_blocking("health warns", || {
-            let output = asked.run(&["cluster", "health", "-o", "json"]).stdout;
-            let report: Value = serde_json::from_str(&output).unwrap_or_default();
-            let mut warnings = report["broker_warnings"].as_array().into_iter().flatten();
-            warnings.find(|it| it["kind"] == "plug_in_ignored").map(|it| it["text"].to_string()).ok_or(output)
-        });
-        assert!(text.contains("OpaAuthorizer") && text.contains(STANDARD), "{text}");
+    for (of_kafka, of_ketcd, repair, complaint) in [
+        (format!("{plain}\n{list}"), plain.as_str(), list, "all SCRAM users could log in"),
+        (plain.clone(), plain.as_str(), list, "all SCRAM users could log in"),
+        (oauth.clone(), any.as_str(), audience, "tokens that Kafka refuses"),
+        (format!("{oauth}\n{audience}"), any.as_str(), audience, audience),
+        (format!("{any}\n{issuer}"), any.as_str(), issuer, issuer),
+        ("listener.name.plaintext.max.connections=5".to_owned(), "", "max.connections=5", "not enforce"),
+        ("log.message.timestamp.difference.max.ms=7200000".to_owned(), "", past, past),
+    ] {
+        let (code, text) = check(&of_kafka, of_ketcd);
+        assert!(code == 1 && text.contains(complaint), "{of_kafka}: {text}");
+        let (code, text) = check(&of_kafka, &format!("{of_ketcd}\n{repair}"));
+        assert_eq!(code, 0, "{of_kafka}: {text}");
     }
-
-    let deny = ["acl", "add", "--deny", "--user", "ANONYMOUS", "--cluster", "--operation", "describe"];
-    brokers[1].run(&deny).ok();
-    eventually_blocking("the ACL applies", || {
-        brokers[1].run(&["acl", "list"]).stderr.contains("CLUSTER_AUTHORIZATION_FAILED")
-    });
 }

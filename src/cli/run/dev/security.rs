@@ -4,7 +4,7 @@ use std::path::{Path, PathBuf};
 
 use ketcd_base::sys;
 use ketcd_base::sys::files::small_file::{create_directory_of, replace_secret};
-use ketcd_config::Entry;
+use ketcd_config::{Entry, LoadOptions, inspect};
 use ketcd_security::kept_password;
 use ketcd_security::sasl::listener::SecurityProtocol;
 use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
@@ -14,7 +14,7 @@ use crate::prelude::*;
 const AUTHORIZER: &str = "org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 /// The user that is created.
 const USER: &str = "admin";
-/// Its password is in the configuration, so it is right whatever the data directory contains.
+const INITIAL_USERS: &str = "scram.initial.users";
 const MECHANISM: &str = "PLAIN";
 
 /// The files, all below `security/` in the data directory.
@@ -53,14 +53,19 @@ impl DevSecurity {
         self.file("client/java.properties")
     }
 
-    /// Creates missing files, and returns the configuration keys of the broker.
-    pub fn prepare(&self) -> Outcome<Vec<Entry>> {
+    /// Creates missing files, and adds the broker's settings to `options`.
+    pub fn prepare(&self, options: &mut LoadOptions) -> Outcome {
         let failed = |error: String| Error::failure(format!("{}: {error}", self.folder.display()));
         create_directory_of(&self.librdkafka()).map_err(|error| failed(error.to_string()))?;
         if self.protocol.has_tls() && !sys::files::read::exists(&self.file("broker.pem")) {
             self.create_certificates().map_err(failed)?;
         }
-        let password = kept_password(&self.file("password")).map_err(|error| failed(error.to_string()))?;
+        let own_users = inspect(options).0.text(INITIAL_USERS).unwrap_or_default();
+        let own_password = password_in_list(&own_users);
+        let password = match own_password {
+            Some(password) => password.to_owned(),
+            None => kept_password(&self.file("password")).map_err(|error| failed(error.to_string()))?,
+        };
         self.write_client_settings(&password).map_err(|error| failed(error.to_string()))?;
         let path = |name: &str| self.file(name).display().to_string();
         let mut keys = Vec::new();
@@ -69,14 +74,17 @@ impl DevSecurity {
             keys.push(("ssl.truststore.location", path("ca.pem")));
         }
         if self.protocol.has_sasl() {
-            let login = format!(
-                "PlainLoginModule required username=\"{USER}\" password=\"{password}\" \
-                 user_{USER}=\"{password}\";"
-            );
+            if own_password.is_none() {
+                options.set.push(format!("{INITIAL_USERS}={USER}={password},{own_users}"));
+            }
+            // The entry lists no users, because then only those could log in with PLAIN.
+            let login = format!("PlainLoginModule required username=\"{USER}\" password=\"{password}\";");
             keys.extend([
                 ("sasl.enabled.mechanisms", "SCRAM-SHA-512,SCRAM-SHA-256,PLAIN".to_owned()),
                 ("sasl.mechanism.inter.broker.protocol", MECHANISM.to_owned()),
                 ("sasl.jaas.config", login),
+                // The password of the client files must be right, whatever the data directory contains.
+                ("scram.initial.users.update", "true".to_owned()),
                 // Users have full access to resources that have no ACL.
                 ("authorizer.class.name", AUTHORIZER.to_owned()),
                 ("super.users", format!("User:{USER}")),
@@ -84,7 +92,8 @@ impl DevSecurity {
             ]);
         }
         let flag = if self.protocol.has_tls() { "--tls" } else { "--sasl" };
-        Ok(keys.into_iter().map(|(key, value)| Entry::of_flag(flag, key, value)).collect())
+        options.flags.extend(keys.into_iter().map(|(key, value)| Entry::of_flag(flag, key, value)));
+        Ok(())
     }
 
     fn create_certificates(&self) -> Result<(), String> {
@@ -129,4 +138,9 @@ impl DevSecurity {
         replace_secret(&self.java(), java.as_bytes())?;
         replace_secret(&self.librdkafka(), librdkafka.as_bytes())
     }
+}
+
+/// The password that a value of `scram.initial.users` gives to [`USER`].
+fn password_in_list(users: &str) -> Option<&str> {
+    users.split([',', '\n']).find_map(|entry| entry.trim().strip_prefix(USER)?.strip_prefix('='))
 }

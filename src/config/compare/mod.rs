@@ -4,17 +4,21 @@
 //! then delete most records soon after the move, so [`regressions`] reports this and names the setting that
 //! prevents it.
 
+mod logins;
+
 use std::collections::BTreeSet;
 use std::net::IpAddr;
 
+use ketcd_security::sasl::Mechanism;
 use ketcd_security::tls::ClientAuth;
 
-use super::dynamic::Dynamic;
-use super::listeners::{self, PROTOCOL_MAP};
-use super::merge::{Settings, is_security_key};
-use super::problem::{Problem, Severity};
-use super::registry::{BROKER_KEYS, ListenerConfig, TOPIC_KEYS};
-use super::security::plug_ins::{AUTHORIZER, PRINCIPAL_BUILDER, PlugIn, STANDARD_AUTHORIZER};
+use crate::dynamic::Dynamic;
+use crate::listeners::{self, PROTOCOL_MAP};
+use crate::merge::{Settings, is_security_key};
+use crate::problem::{Problem, Severity};
+use crate::registry::{BROKER_KEYS, ListenerConfig, TOPIC_KEYS};
+use crate::security::plug_ins::{AUTHORIZER, PRINCIPAL_BUILDER, PlugIn, STANDARD_AUTHORIZER};
+use crate::security::restrictions::Restriction;
 
 /// The topic settings that decide when records are deleted.
 pub const RETENTION_KEYS: [&str; 5] =
@@ -22,6 +26,8 @@ pub const RETENTION_KEYS: [&str; 5] =
 /// The broker setting that decides when committed offsets are deleted.
 pub const OFFSETS_RETENTION: &str = "offsets.retention.minutes";
 
+/// The place where an operator confirms the loss of a protection that ketcd cannot have.
+const IN_A_COPY: &str = "Kafka's settings; --kafka-config may name a copy of Kafka's file";
 const ALLOW_EVERYONE: &str = "allow.everyone.if.no.acl.found";
 /// The settings that decide whom a listener admits, and under which name. Each listener can have its own.
 const LOGIN_RULES: [&str; 8] = [
@@ -84,6 +90,8 @@ pub fn regressions(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec
         of_plug_ins(old, new),
         Vec::from_iter(of_acls(old, new)),
         of_logins(old, new),
+        logins::regressions(old, new),
+        of_restrictions(old, new),
     ]
     .concat()
 }
@@ -102,29 +110,41 @@ fn of_retention(old: &Settings, new: &Settings, dynamic: &Dynamic<'_>) -> Vec<Re
     RETENTION_KEYS.into_iter().chain([OFFSETS_RETENTION]).filter_map(compare).collect()
 }
 
-/// Finds the plug-ins without which the ACLs do not protect what the old cluster has protected. No setting of
-/// the new cluster replaces a plug-in of the old one, so the operator confirms its loss in the old settings.
+fn of_restrictions(old: &Settings, new: &Settings) -> Vec<Regression> {
+    let regression = |Restriction { setting, repair, .. }| Regression {
+        what: format!("Kafka has {setting}, which ketcd would not enforce"),
+        repair,
+    };
+    Restriction::missing(old, new).into_iter().map(regression).collect()
+}
+
+/// Finds the plug-ins that have protected the old cluster. No setting of the new cluster replaces a plug-in,
+/// so the operator confirms its loss in the old settings.
 fn of_plug_ins(old: &Settings, new: &Settings) -> Vec<Regression> {
+    let of_new = PlugIn::all_in(new);
     let mut found = Vec::new();
     for plug_in in PlugIn::all_in(old) {
         let PlugIn { setting, class, .. } = &plug_in;
         let repair = match plug_in.key() {
             AUTHORIZER => format!(
                 "write the rules of {class} as ACLs, and then set {AUTHORIZER}={STANDARD_AUTHORIZER} in \
-                 Kafka's settings; --kafka-config may name a copy of Kafka's file"
+                 {IN_A_COPY}"
             ),
             PRINCIPAL_BUILDER if old.text(AUTHORIZER).is_some() => format!(
                 "make sure that the ACLs name each client as User:NAME, with the name of its login or its \
-                 certificate, and then remove {setting} from Kafka's settings; --kafka-config may name a \
-                 copy of Kafka's file"
+                 certificate, and then remove {setting} from {IN_A_COPY}"
             ),
-            _ => continue,
+            // Without ACLs, the name of a client grants nothing.
+            PRINCIPAL_BUILDER => continue,
+            // The check of the broker's start refuses the plug-in, if a listener would use it.
+            _ if of_new.iter().any(|same| same.setting == *setting) => continue,
+            _ => format!("if you can do without {class}, remove {setting} from {IN_A_COPY}"),
         };
         let what = format!("Kafka has {setting}={class}, which ketcd cannot run: {}", plug_in.consequence());
         found.push(Regression { what, repair });
     }
 
-    let authorizer = PlugIn::all_in(new).into_iter().find(|plug_in| plug_in.key() == AUTHORIZER);
+    let authorizer = of_new.into_iter().find(|plug_in| plug_in.key() == AUTHORIZER);
     found.extend(authorizer.map(|PlugIn { class, .. }| Regression {
         what: format!("ketcd's settings have {AUTHORIZER}={class}, whose rules ketcd would not enforce"),
         repair: format!("set {AUTHORIZER}={STANDARD_AUTHORIZER}"),
@@ -215,11 +235,15 @@ fn describe_rule(settings: &Settings, name: &str) -> String {
     let uses_rule = |ListenerConfig { security, .. }: &ListenerConfig| {
         if name.starts_with("ssl.") { security.tls.is_some() } else { security.sasl.is_some() }
     };
-    let values: BTreeSet<String> = listeners::bound(settings)
-        .into_iter()
-        .filter(uses_rule)
-        .map(|listener| settings.value_of_listener(&listener.name, None, name).to_text())
-        .collect();
+    let values_of = |ListenerConfig { name: listener, security, .. }: ListenerConfig| -> Vec<String> {
+        let mechanisms = match security.sasl {
+            Some(sasl) if name.starts_with("connections.") => sasl.mechanisms.into_iter().map(Some).collect(),
+            _ => vec![name.starts_with("sasl.oauthbearer.").then_some(Mechanism::OauthBearer)],
+        };
+        mechanisms.into_iter().map(|one| settings.value_of_listener(&listener, one, name).to_text()).collect()
+    };
+    let values: BTreeSet<String> =
+        listeners::bound(settings).into_iter().filter(uses_rule).flat_map(values_of).collect();
 
     if values.is_empty() {
         return Settings::default().value(name).to_text();
