@@ -111,9 +111,12 @@ fn check_per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) {
     let text = settings.text(key).unwrap_or_default();
     let (_, others) = connection_overrides(&text);
     for entry in others {
-        // Kafka resolves host names.
+        // Kafka resolves host names, so a lower limit for a host must not be lost.
         let what = format!("has no effect for {entry:?}, which is not IP-ADDRESS:COUNT");
-        problems.push(settings.warning(key, &what).help(format!("{key}=10.0.0.7:100,10.0.0.8:0")));
+        let count = entry.rsplit_once(':').and_then(|(_, count)| count.parse::<i64>().ok());
+        let is_stricter = count.is_some_and(|count| count < settings.integer("max.connections.per.ip"));
+        let problem = if is_stricter { settings.error(key, &what) } else { settings.warning(key, &what) };
+        problems.push(problem.help(format!("{key}=10.0.0.7:100,10.0.0.8:0")));
     }
 }
 

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use ketcd_security::Secret;
 use ketcd_security::sasl::Mechanism;
 use ketcd_security::sasl::jaas::JaasFile;
 
@@ -31,6 +32,10 @@ pub struct Settings {
     of_listeners: BTreeMap<ListenerKey, Setting>,
     /// Has no sections unless a variable names a file.
     pub(super) jaas_file: JaasFile,
+    /// The variable that names a JAAS file which cannot be read or parsed.
+    pub(super) broken_jaas_file: Option<Origin>,
+    /// The values of the keys that are not in the registry and have no effect. Some of them are passwords.
+    pub(super) ignored: BTreeMap<String, (Secret, Origin)>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -282,6 +287,8 @@ impl<'a> Merger<'a> {
         }
         if let Some(reason) = why_ignored(&entry.name) {
             self.without_effect.insert(entry.name.clone(), reason);
+            let value = (entry.value.as_str().into(), entry.origin.clone());
+            self.settings.ignored.insert(entry.name.clone(), value);
             return;
         }
         if !self.warned.insert(entry.name.clone()) {
@@ -303,7 +310,7 @@ impl<'a> Merger<'a> {
 }
 
 /// The prefix of the keys of a single listener.
-const LISTENER_PREFIX: &str = "listener.name.";
+pub(super) const LISTENER_PREFIX: &str = "listener.name.";
 
 /// Prefixes of keys whose names contain a part that users choose, and why these keys have no effect.
 const IGNORED_PREFIXES: &[(&str, &str)] = &[
