@@ -89,7 +89,6 @@ mod last_error;
 mod metrics;
 pub mod options;
 mod passwords;
-mod plug_ins;
 mod resources;
 pub mod security;
 mod token_keys;
@@ -107,7 +106,6 @@ use ketcd_broker::context::BrokerContext;
 use ketcd_broker::election::drain;
 use ketcd_broker::metadata::backup;
 use ketcd_broker::{Broker, reconcile};
-use ketcd_client::reports::ProblemKind;
 use ketcd_config::{Config, Dynamic, EtcdEndpoints, Mode};
 use ketcd_embedded_etcd::EmbeddedEtcd;
 use ketcd_handlers::BrokerService;
@@ -224,7 +222,6 @@ impl Node {
             }
             follow_secrets(&broker, &security, &tasks, &stop);
             warn_of_strays(&broker);
-            broker.cx.health.set(ProblemKind::PlugInIgnored, plug_ins::ignored(config.settings()));
             broker.auth.log_subnets();
             wait_for_controller(&broker.cx).await;
             let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());

@@ -210,9 +210,6 @@ enumeration! {
         ProducersMany => "producers_many",
         /// The broker cannot refresh the OAuth provider's public keys, and keeps using the old keys.
         TokenKeysNotRead => "token_keys_not_read",
-        /// The broker's settings name an authorizer or a token validator that is not Kafka's own. ketcd
-        /// cannot run that Java class, so its rules do not apply.
-        PlugInIgnored => "plug_in_ignored",
         /// A certificate of this broker or of etcd expires in less than 14 days.
         CertificateExpires => "certificate_expires",
         /// The files of a certificate have changed, but the broker cannot use them, and keeps the old
@@ -256,7 +253,6 @@ impl ProblemKind {
             | Self::ProducersMany
             | Self::CompactionBehind
             | Self::TokenKeysNotRead
-            | Self::PlugInIgnored
             | Self::CertificateExpires
             | Self::CertificateNotReloaded
             | Self::PasswordsNotReloaded

@@ -60,7 +60,6 @@ impl ProblemKind {
             Self::InterBrokerTls | Self::InterBrokerTlsRisk => "docs/security.md#tls-between-brokers-fails",
             Self::PasswordsNotReloaded => "docs/security.md#change-passwords",
             Self::TokenKeysNotRead => "docs/security.md#oauth",
-            Self::PlugInIgnored => "docs/security.md#java-plug-ins",
             Self::ResourcesNotApplied => "docs/resources.md#let-the-brokers-apply-a-folder",
             Self::TopicsNotCreated => "docs/resources.md#create-topics-when-a-broker-starts",
             Self::ShareStateUnavailable | Self::ShareStateLost => {
