@@ -25,7 +25,7 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi, supervisor: &mut Supervisor) 
     let mut options = args.load_options();
     options.flags = dev_flags(args.port, protocol, args.data.as_deref(), args.ephemeral)?;
     if let Some(security) = &security {
-        options.flags.extend(security.prepare()?);
+        security.prepare(&mut options)?;
     }
 
     let (config, log) = load(&options, args.own_log_level())?;
