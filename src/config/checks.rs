@@ -50,7 +50,7 @@ fn node(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
 
 /// Needs the listeners, so it runs when the configuration is complete.
 pub fn admin_port(keys: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
-    if keys.admin_port_is_restricted() && keys.admin_token.is_none() && keys.admin_metrics_token.is_none() {
+    if keys.metrics_are_restricted() && keys.admin_token.is_none() && keys.admin_metrics_token.is_none() {
         let what =
             "is not on loopback, and the cluster has authentication or ACLs: /metrics is closed to everybody";
         problems.push(

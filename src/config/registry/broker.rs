@@ -185,8 +185,8 @@ keys! {
         /// Address of the admin port, which serves the web UI, health checks and metrics over HTTP. Empty:
         /// disabled. Port 0: any free port.
         admin_listen: Option<SocketAddr> = "admin.listen = 127.0.0.1:9192 (string ketcd)", set_later;
-        /// Token that clients of the admin port send as Authorization: Bearer TOKEN. It is required if it is
-        /// set, or if admin.listen is not on loopback and Kafka clients authenticate. Health probes work
+        /// Token that clients of the admin port send as Authorization: Bearer TOKEN. If it is set, or if the
+        /// cluster has logins or ACLs, the admin port needs this token or a user's login. Health probes work
         /// without it, but then return only ok or failed.
         admin_token: Option<Secret> = "admin.token (password ketcd see=admin.listen,admin.tls)";
         /// Token that gives access to /metrics and to nothing else, for Prometheus. If it is set, a request
@@ -257,6 +257,9 @@ keys! {
         prefix: String = "etcd.prefix (string ketcd see=cluster.name)", set_later;
         /// User name for etcd. Unset: no authentication.
         credentials: Option<(String, String)> = "etcd.user (string ketcd)", set_later;
+        /// Allow an etcd without TLS although a password is sent to it. In a cluster with logins or ACLs,
+        /// also allow an etcd without TLS, or one that needs neither a password nor a client certificate.
+        is_insecure: bool = "etcd.insecure = false (boolean ketcd)";
         /// Use it only if no other program uses the etcd. If etcd has no authentication and no other broker
         /// is registered, the broker creates etcd.user and root, both with etcd.password and the role root,
         /// and enables authentication. Until then it works without authentication. The password may be sent
@@ -304,10 +307,22 @@ impl BrokerConfig {
         self.access.is_some() || self.authenticates()
     }
 
-    /// Whether the admin port needs a token or a login.
+    /// Whether the broker refuses etcd servers that have no TLS, or that serve everybody (rule X15).
+    pub fn needs_protected_etcd(&self) -> bool {
+        matches!(self.etcd.endpoints, EtcdEndpoints::Servers(_))
+            && self.is_secured()
+            && !self.etcd.is_insecure
+    }
+
+    /// Whether the admin port needs a token or a login for everything but the probes and `/metrics`.
     pub fn admin_port_is_restricted(&self) -> bool {
+        self.admin_token.is_some() || self.is_secured()
+    }
+
+    /// Whether `/metrics` needs a token.
+    pub fn metrics_are_restricted(&self) -> bool {
         let is_remote = self.admin_listen.is_some_and(|address| !address.ip().is_loopback());
-        self.admin_token.is_some() || (is_remote && self.is_secured())
+        self.admin_token.is_some() || self.admin_metrics_token.is_some() || (is_remote && self.is_secured())
     }
 
     /// Whether the clients of any listener authenticate, by a certificate or by SASL.
