@@ -322,10 +322,9 @@ pub fn advice(message: &str) -> Option<String> {
 
 fn checked(key: &Key, text: &str) -> Result<Value, AlterError> {
     let once = if key.kind == Kind::List { without_repetitions(text) } else { text.to_owned() };
-    let shown = if key.sensitive() { "(hidden)" } else { text };
     value::parse(key, &once).map_err(|rule| match refusal_of_kafka(key, &once) {
         Some(message) => AlterError::Config(message),
-        None => AlterError::invalid(key.name, shown, &rule),
+        None => AlterError::invalid(key.name, &key.shown(text), &rule),
     })
 }
 

@@ -172,7 +172,7 @@ impl Config {
             .filter_map(|(name, text)| {
                 let key = BROKER_KEYS.get(name)?;
                 let source = ConfigSource::AllBrokers;
-                let value = (!key.sensitive()).then(|| text.clone());
+                let value = Some(text.clone());
                 let synonym = Synonym { name: key.name, value: value.clone(), source };
                 Some(row(key, value, source, vec![synonym]))
             })
@@ -181,11 +181,7 @@ impl Config {
 
     /// Everything that is set for a broker key, and its default, highest precedence first.
     fn synonyms_of(&self, key: &Key, dynamic: &Dynamic<'_>) -> Vec<Synonym> {
-        let synonym = |text: String, source| Synonym {
-            name: key.name,
-            value: (!key.sensitive()).then_some(text),
-            source,
-        };
+        let synonym = |text: String, source| Synonym { name: key.name, value: Some(text), source };
         let of = |values: Option<&BTreeMap<String, String>>, source| {
             values.and_then(|values| values.get(key.name)).map(|text| synonym(text.clone(), source))
         };
@@ -230,10 +226,13 @@ fn joined<T>(entries: &[T], text: impl Fn(&T) -> String) -> String {
     entries.iter().map(text).collect::<Vec<_>>().join(",")
 }
 
+/// Makes the row of `key`, and removes the secrets from its values.
 fn row(key: &'static Key, value: Option<String>, source: ConfigSource, synonyms: Vec<Synonym>) -> ConfigRow {
+    let shown = |value: Option<String>| value.filter(|_| !key.sensitive()).map(|text| key.shown(&text));
+    let synonyms = synonyms.into_iter().map(|one| Synonym { value: shown(one.value), ..one }).collect();
     ConfigRow {
         name: key.name,
-        value: if key.sensitive() { None } else { value },
+        value: shown(value),
         read_only: key.update == Update::ReadOnly,
         source,
         sensitive: key.sensitive(),

@@ -3,6 +3,7 @@
 use std::fmt;
 
 use ketcd_base::types::enumeration;
+use ketcd_base::types::text::{HIDDEN, url_without_secrets};
 
 enumeration! {
     /// The type of a value, like Kafka's `ConfigDef.Type`. The numbers are the codes of
@@ -220,6 +221,17 @@ impl Key {
     /// Whether the value is a secret.
     pub const fn sensitive(&self) -> bool {
         matches!(self.kind, Kind::Password)
+    }
+
+    /// Returns `text`, a value of this key, without the secrets in it.
+    pub fn shown(&self, text: &str) -> String {
+        if self.sensitive() {
+            HIDDEN.to_owned()
+        } else if [".url", ".endpoint", ".endpoints"].iter().any(|end| self.name.ends_with(end)) {
+            url_without_secrets(text)
+        } else {
+            text.to_owned()
+        }
     }
 
     /// Whether setting the key changes anything.

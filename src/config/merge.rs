@@ -341,7 +341,7 @@ pub(super) fn shown(name: &str, key: &Key, value: &str) -> String {
     if key.sensitive() || matches!(key.check, Check::Url(_)) {
         format!("{name} = (hidden)")
     } else {
-        format!("{name} = {value:?}")
+        format!("{name} = {:?}", key.shown(value))
     }
 }
 

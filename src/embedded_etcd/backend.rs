@@ -1,10 +1,13 @@
 //! redb's file backend with control over syncs, and for files whose creation was interrupted.
 
 use std::ops::Bound;
+use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use ketcd_base::sys::files::private;
+use ketcd_base::warn;
 use redb::backends::FileBackend;
 use redb::{BackendError, DatabaseError, StorageBackend};
 
@@ -29,11 +32,21 @@ struct Inner {
 }
 
 impl Backend {
-    /// Opens or creates the file.
+    /// Opens or creates the file. Other users cannot read it, because the values may be secrets.
     pub fn open(path: &Path, fsync: bool) -> Result<Self, DatabaseError> {
         // The same options as redb's own `create`, which cannot be used with a custom backend.
-        let options = std::fs::File::options().read(true).write(true).create(true).truncate(false).open(path);
+        let options = std::fs::File::options()
+            .read(true)
+            .write(true)
+            .create(true)
+            .truncate(false)
+            .mode(0o600)
+            .open(path);
         let file = FileBackend::new(options.map_err(redb::StorageError::Io)?)?;
+        // Only the owner may change the mode, and some file systems have none.
+        if let Err(error) = private::restrict(path) {
+            warn!(path = %path.display(), %error, "other users may be able to read the metadata");
+        }
         Ok(Self(Arc::new(Inner {
             file,
             fsync,

@@ -4,13 +4,14 @@ use std::fmt;
 use std::time::Duration;
 
 use etcd_client::GetOptions;
+use ketcd_base::types::text::HIDDEN;
 use serde::Serialize;
 use serde_json::Value;
 
 use super::error::MetadataError;
 use super::etcd::client::Connector;
-use super::image::ClusterImage;
 use super::image::apply::{self, Change, KeyEvent};
+use super::image::{ClusterImage, is_credential};
 use super::keys::{AuditValue, CLUSTERS, ClusterValue, Key, Keys, Record, prefix_end};
 use super::options::ConnectionOptions;
 use super::watch::error::WatchError;
@@ -30,7 +31,7 @@ pub struct Entry {
     pub key: String,
     /// The family of the key; `None` if this version does not support the key.
     pub kind: Option<String>,
-    /// The value as JSON if possible, else as text; `None` if the key was deleted.
+    /// The value without its secrets, as JSON if possible, else as text; `None` if the key was deleted.
     pub value: Option<Value>,
     /// Revision of the key's creation; 0 if it was deleted.
     pub create_revision: i64,
@@ -191,12 +192,37 @@ fn entry(keys: &Keys, event: KeyEvent) -> Entry {
             (Some(serde_json::from_slice(&value).unwrap_or_else(|_| text())), create_revision)
         }
     };
+    let key = String::from_utf8_lossy(&event.key).into_owned();
     Entry {
         kind: keys.parse(&event.key).ok().map(|key| kind(&key)),
-        key: String::from_utf8_lossy(&event.key).into_owned(),
-        value,
+        value: value.map(|value| without_secrets(&key, value)),
+        key,
         create_revision,
         mod_revision: event.mod_revision,
+    }
+}
+
+/// Hides the credentials of users, also in a held value or in a part of an adoption, and the digest of the
+/// resource files, which covers passwords. It goes by the text of `key`, because a shorter prefix than a
+/// cluster's lists the same values under keys that do not parse.
+fn without_secrets(key: &str, mut value: Value) -> Value {
+    let is_user = key.contains("config/users/");
+    if key.contains("#parts/") || key.ends_with("config/applied/") || (is_user && !value.is_object()) {
+        return HIDDEN.into();
+    }
+    if is_user {
+        hide_credentials(&mut value);
+    }
+    value
+}
+
+fn hide_credentials(value: &mut Value) {
+    for (name, member) in value.as_object_mut().into_iter().flatten() {
+        if is_credential(name) {
+            *member = HIDDEN.into();
+        } else {
+            hide_credentials(member);
+        }
     }
 }
 

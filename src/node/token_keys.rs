@@ -6,6 +6,7 @@ use std::sync::Arc;
 use anyhow::Context as _;
 use futures_util::future::join_all;
 use ketcd_base::info;
+use ketcd_base::types::text::url_without_secrets;
 use ketcd_broker::context::BrokerContext;
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_config::ListenerConfig;
@@ -27,8 +28,10 @@ impl TokenKeys {
             let Some((rules, provider)) = security.sasl.as_ref().and_then(|sasl| sasl.tokens.clone()) else {
                 continue;
             };
-            let keys =
-                provider.first_keys().await.with_context(|| format!("listener {name}: {}", provider.url))?;
+            let keys = provider
+                .first_keys()
+                .await
+                .with_context(|| format!("listener {name}: {}", url_without_secrets(&provider.url)))?;
             all.insert(name.clone(), (Arc::new(TokenVerifier::new(rules, keys)), provider));
         }
         Ok(Self(all))
@@ -68,7 +71,7 @@ fn warning(listener: &str, provider: &KeyProvider, error: &FetchError) -> Proble
         fact: &format!(
             "the JWKS keys that verify OAUTHBEARER tokens on listener {listener} cannot be read \
             from {} ({error})",
-            provider.url
+            url_without_secrets(&provider.url)
         ),
         consequence: "the broker keeps using the old keys. Tokens with a new key are refused, and the broker \
             cannot start again",

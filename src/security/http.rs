@@ -16,6 +16,7 @@ use ketcd_base::net;
 use ketcd_base::sys;
 use ketcd_base::sys::files::text_file;
 use ketcd_base::types::task;
+use ketcd_base::types::text::url_without_secrets;
 use reqwest::header::{ACCEPT, AUTHORIZATION, CONTENT_TYPE, LOCATION};
 use reqwest::redirect::Policy;
 use reqwest::{Client, Response, StatusCode, Url};
@@ -263,11 +264,15 @@ fn redirected(from: &Uri, location: &str) -> Result<Uri, FetchError> {
         target.to_string().parse::<Uri>().ok()
     };
     let to = resolve().ok_or_else(|| {
+        let location = url_without_secrets(location);
         FetchError::Permanent(format!("a redirect leads to {location:?}, which is not the URL of a server"))
     })?;
     match (from.scheme_str(), to.scheme_str()) {
         (_, Some("https")) | (Some("http"), Some("http")) => Ok(to),
-        _ => Err(FetchError::Permanent(format!("a redirect leads to {to}, which is not HTTPS"))),
+        _ => {
+            let to = url_without_secrets(&to.to_string());
+            Err(FetchError::Permanent(format!("a redirect leads to {to}, which is not HTTPS")))
+        }
     }
 }
 

@@ -11,6 +11,33 @@ pub fn shortened(text: &str, chars_max: usize) -> Cow<'_, str> {
     }
 }
 
+/// What is shown in the place of a secret.
+pub const HIDDEN: &str = "(hidden)";
+
+/// `url` with [`HIDDEN`] in the place of its login and its query, either of which may be a secret. It need
+/// not be a valid URL: people do not escape their passwords, so the last `@` ends the login.
+pub fn url_without_secrets(url: &str) -> String {
+    if url.starts_with("file:") {
+        return url.to_owned();
+    }
+
+    let is_scheme = |scheme: &str| scheme.bytes().all(|byte| byte.is_ascii_alphanumeric());
+    let (scheme, rest) = match url.split_once("://") {
+        Some((scheme, rest)) if is_scheme(scheme) => (format!("{scheme}://"), rest),
+        _ => (String::new(), url),
+    };
+    let (address, query) = match rest.split_once('?') {
+        // The `?` may be in a password, or the `@` in a query.
+        Some((_, query)) if query.contains('@') => return format!("{scheme}{HIDDEN}"),
+        Some((address, _)) => (address, format!("?{HIDDEN}")),
+        None => (rest, String::new()),
+    };
+    match address.rsplit_once('@') {
+        Some((_, server)) => format!("{scheme}{HIDDEN}@{server}{query}"),
+        None => format!("{scheme}{address}{query}"),
+    }
+}
+
 /// Whether a character can control a terminal, end a line, or reverse the direction of the text after it.
 pub fn needs_escape(letter: char) -> bool {
     letter.is_control() || matches!(letter, '\u{2028}'..='\u{202e}' | '\u{2066}'..='\u{2069}')

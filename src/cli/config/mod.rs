@@ -268,7 +268,7 @@ async fn explain(args: ExplainArgs) -> Outcome {
     };
     let explained = Explained {
         key: KeyRow::new(key),
-        value: now.as_ref().map(|now| shown(key, &now.value.to_text())),
+        value: now.as_ref().map(|now| key.shown(&now.value.to_text())),
         origin: now.map_or_else(|| "default".to_owned(), |now| now.origin.to_string()),
         synonym,
         see: &key.see,
@@ -276,14 +276,10 @@ async fn explain(args: ExplainArgs) -> Outcome {
     args.output.print(&explained, |_| explained.screen(key, &settings))
 }
 
-/// Returns `text`, or `(hidden)` if the broker key or topic key called `name` holds a secret.
+/// Returns `text`, a value of the broker key or topic key called `name`, without its secrets.
 fn shown_of(name: &str, text: &str) -> String {
     let key = BROKER_KEYS.get(name).or_else(|| TOPIC_KEYS.get(name));
-    key.map_or_else(|| text.to_owned(), |key| shown(key, text))
-}
-
-fn shown(key: &Key, text: &str) -> String {
-    if key.sensitive() { "(hidden)".to_owned() } else { text.to_owned() }
+    key.map_or_else(|| text.to_owned(), |key| key.shown(text))
 }
 
 impl Explained {
@@ -335,6 +331,18 @@ struct Checked {
     without_effect: BTreeMap<&'static str, Vec<String>>,
 }
 
+/// Warns that no script can read the admin port on loopback. A broker does not log this, because nothing is
+/// wrong unless there is such a script.
+fn closed_admin_port(keys: &config::BrokerConfig) -> Option<Problem> {
+    let is_local = keys.admin_listen.is_some_and(|address| address.ip().is_loopback());
+    (is_local && keys.is_secured() && keys.admin_token.is_none()).then(|| {
+        Problem::warning(
+            "the cluster has logins or ACLs, so the web UI and its JSON routes need a user's password, also \
+             on loopback: set admin.token for scripts, and for people without a password",
+        )
+    })
+}
+
 async fn check(args: CheckArgs) -> Outcome {
     let options = load_options(Mode::Broker, Some(args.file.clone()), Vec::new());
     let (problems, without_effect) = match config::load(&options) {
@@ -344,6 +352,7 @@ async fn check(args: CheckArgs) -> Outcome {
                 security.iter().flat_map(|loaded| loaded.certificate_warnings(config.broker()));
             let mut problems = config.warnings().to_vec();
             problems.extend(of_certificates.map(Problem::warning));
+            problems.extend(closed_admin_port(config.broker()));
             problems.extend(security.err().map(|error| Problem::error(format!("{error:#}"))));
             (problems, config.without_effect())
         }
@@ -391,12 +400,12 @@ async fn show(args: ShowArgs) -> Outcome {
         })
         .map(|key| ConfigRow {
             name: key.name,
-            value: settings.get(key.name).map(|setting| shown(key, &setting.value.to_text())),
+            value: settings.get(key.name).map(|setting| key.shown(&setting.value.to_text())),
             origin: settings.origin(key.name).to_string(),
             overrides: settings
                 .layers(key.name)
                 .skip(1)
-                .map(|under| format!("{} ({})", shown(key, &under.value.to_text()), under.origin))
+                .map(|under| format!("{} ({})", key.shown(&under.value.to_text()), under.origin))
                 .collect(),
         })
         .collect();

@@ -1,5 +1,6 @@
 //! Builds the settings of OAUTHBEARER from `sasl.oauthbearer.*`.
 
+use ketcd_base::types::text::url_without_secrets;
 use ketcd_security::oauth::TokenRules;
 use ketcd_security::oauth::provider::KeyProvider;
 use ketcd_security::sasl::Mechanism;
@@ -68,6 +69,7 @@ impl Keys<'_> {
             return None;
         };
         if !["file:", "http://", "https://"].iter().any(|scheme| url.starts_with(scheme)) {
+            let url = url_without_secrets(&url);
             problems.push(
                 self.problem(key, format!("{key} = {url:?} is not a file:, http: or https: URL")).about(key),
             );

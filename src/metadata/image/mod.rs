@@ -373,6 +373,17 @@ impl ClusterImage {
     pub fn config(&self, entity: &ConfigEntity) -> Option<&Arc<BTreeMap<String, String>>> {
         self.configs.get(entity)
     }
+
+    /// The number of users that have a credential. The key of a deleted user may stay without one.
+    pub fn user_count(&self) -> usize {
+        let users = self.configs.iter().filter(|(entity, _)| matches!(entity, ConfigEntity::User(_)));
+        users.filter(|(_, entries)| entries.keys().any(|name| is_credential(name))).count()
+    }
+}
+
+/// Whether the entry `name` of a [`ConfigEntity::User`] is a SCRAM credential.
+pub fn is_credential(name: &str) -> bool {
+    name.starts_with("SCRAM-")
 }
 
 fn changed_key<'i, K, V>(change: &DiffItem<'i, 'i, K, V>) -> &'i K {

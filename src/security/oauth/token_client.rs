@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::text::url_without_secrets;
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde_json::Value;
 use tokio::sync::Mutex;
@@ -65,7 +66,7 @@ impl TokenClient {
         }
 
         let token = if self.url.starts_with("file:") { self.read().await } else { self.request().await };
-        let token = token.map_err(|cause| NoToken { url: self.url.clone(), cause })?;
+        let token = token.map_err(|cause| NoToken { url: url_without_secrets(&self.url), cause })?;
         Ok(last.insert(token).text.clone())
     }
 

@@ -16,9 +16,10 @@ use std::str::FromStr;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::sys::files::read;
+use ketcd_base::sys::files::{private, read};
 use ketcd_base::types::task;
 use ketcd_base::types::text::{printable, shortened};
+use ketcd_base::warn;
 use ketcd_config::StoreConfig;
 use ketcd_config::url::{Url, is_name};
 use ketcd_security::{Secret, http};
@@ -35,6 +36,7 @@ use self::credentials::Entries;
 use self::error::{BuildError, CredentialsError, SetupError};
 use self::lifecycle::LifecycleReader;
 pub use self::warning::SetupWarning;
+use super::backup;
 
 /// Callers repeat their work anyway, and a lasting failure should be reported soon.
 const RETRY: RetryConfig = RetryConfig {
@@ -92,6 +94,18 @@ impl Connection {
             _ => {
                 Err(object_store::Error::Generic { store: "folder", source: "the folder is missing".into() })
             }
+        }
+    }
+
+    /// Keeps other users of the machine out of the backups, which have the credentials of users, and out of
+    /// the backup `name` if it exists. It does nothing unless the store is a folder. A folder that has no
+    /// modes, such as some network shares, still gets its backups.
+    pub(super) async fn restrict_backups(&self, name: &str) {
+        let Some(folder) = &self.folder else { return };
+        let [backups, file] = [backup::FOLDER, name].map(|name| folder.join(name));
+        let restrict = move || private::create_directory(&backups).and_then(|()| private::restrict(&file));
+        if let Ok(Err(error)) = task::spawn_blocking(restrict).await {
+            warn!(folder = %folder.display(), %error, "other users may be able to read the backups");
         }
     }
 

@@ -319,6 +319,19 @@ impl Store {
         }
     }
 
+    /// See [`Connection::restrict_backups`].
+    async fn restrict_if_backup(&self, name: &str) -> TierResult {
+        let is_folder = self.config.url.as_ref().is_some_and(|url| url.starts_with("file:"));
+        if !is_folder || !name.starts_with(backup::FOLDER) {
+            return Ok(());
+        }
+        self.call(name, |store, _| async move {
+            store.restrict_backups(name).await;
+            Ok(())
+        })
+        .await
+    }
+
     /// Makes one call about the object or folder `name`.
     pub(super) async fn call<T, F: Future<Output = object_store::Result<T>>>(
         &self,
@@ -443,11 +456,13 @@ fn no_bucket(error: TierError) -> TierError {
 
 impl Bucket for Store {
     async fn put(&self, name: &str, contents: Bytes) -> TierResult {
+        // ORDER: `object_store` creates files that everybody may read, so their directory is closed first.
+        self.restrict_if_backup(name).await?;
         loop {
             let had_checksums = self.sends_checksums();
             let mut upload = Upload::new(name.to_owned());
             upload.push(contents.clone());
-            let Err(error) = upload.finish(self).await else { return Ok(()) };
+            let Err(error) = upload.finish(self).await else { return self.restrict_if_backup(name).await };
 
             upload.abort(self).await;
             if self.sends_checksums() == had_checksums {

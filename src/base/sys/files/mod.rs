@@ -5,6 +5,7 @@ pub mod map;
 pub mod owner;
 pub mod pages;
 pub mod presence;
+pub mod private;
 pub mod read;
 pub mod scratch;
 pub mod sendfile;

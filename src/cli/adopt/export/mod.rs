@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
-use ketcd_base::sys::files::read;
+use ketcd_base::sys::files::{private, read};
 use ketcd_base::types::BrokerId;
 use ketcd_log::adopt::{Depth, SourceDirectory, only_used_by_kafka};
 use ketcd_log::format::file_names::{DEV_BUCKET, KRAFT_DIRECTORY};
@@ -102,9 +102,11 @@ pub async fn run(args: ExportArgs) -> Outcome {
         // The other directories of a broker need no metadata.
         if done.insert(directory.meta.node_id) {
             volume.create_directory(KRAFT_DIRECTORY).map_err(failed)?;
-            volume
-                .write_atomically(&format!("{KRAFT_DIRECTORY}/{}", snapshot.name), &snapshot.bytes)
-                .map_err(failed)?;
+            // The snapshot has the credentials of users.
+            let name = format!("{KRAFT_DIRECTORY}/{}", snapshot.name);
+            private::restrict(&directory.path().join(KRAFT_DIRECTORY)).map_err(failed)?;
+            volume.write_atomically(&name, &snapshot.bytes).map_err(failed)?;
+            private::restrict(&directory.path().join(name)).map_err(failed)?;
         }
     }
     for one in &snapshot.differences {

@@ -18,6 +18,7 @@ use ketcd_base::types::Clock;
 use ketcd_base::{info, warn};
 use ketcd_config::{Config, Mode};
 use ketcd_embedded_etcd::{self as embedded_etcd, EmbeddedEtcd, EmbeddedOptions, StartError};
+use ketcd_node::options::embedded_password;
 use tokio::signal::unix::SignalKind;
 
 use self::plan::{NodePlan, Plan, Ports};
@@ -75,7 +76,12 @@ pub async fn run(mut args: DevArgs, count: u8, supervisor: &mut Supervisor) -> O
         first => Ports::from_first(count, first)?,
     };
     reserved.allow_listeners();
-    let plan = Plan::new(&ports, &data, &args.set)?;
+    let password = etcd_password(&args, &data)?;
+    let login =
+        password.iter().flat_map(|password| [("etcd.user", "root"), ("etcd.password", password.as_str())]);
+    let login = login.map(|(key, value)| (key.to_owned(), value.to_owned()));
+    let set: Vec<_> = args.set.iter().cloned().chain(login).collect();
+    let plan = Plan::new(&ports, &data, &set)?;
     if args.is_for_tests() {
         // In the file of a node, an unknown key is only a warning, which nobody would read.
         checked_settings(&args.load_options())?;
@@ -85,8 +91,12 @@ pub async fn run(mut args: DevArgs, count: u8, supervisor: &mut Supervisor) -> O
     let file = data.join(embedded_etcd::FILE_NAME);
     let reused = read::exists(&file);
     let listen = SocketAddr::from(([127, 0, 0, 1], plan.etcd_port));
-    let store =
-        EmbeddedOptions { path: (!args.ephemeral).then_some(file), listen, ..EmbeddedOptions::default() };
+    let store = EmbeddedOptions {
+        path: (!args.ephemeral).then_some(file),
+        listen,
+        password: password.map(Into::into),
+        ..EmbeddedOptions::default()
+    };
     let store = EmbeddedEtcd::start(store).await.map_err(|error| store_error(&plan, error))?;
 
     let mut nodes = Vec::new();
@@ -127,11 +137,17 @@ fn data_directory(given: Option<&Path>) -> Outcome<PathBuf> {
     Ok(data)
 }
 
+/// The password of the store, if the nodes need one. [`write_files`] reports the errors in their settings.
+fn etcd_password(args: &DevArgs, data: &Path) -> Outcome<Option<String>> {
+    let Ok(config) = ketcd_config::load(&args.load_options()) else { return Ok(None) };
+    embedded_password(config.broker(), data).map_err(|error| Error::cannot_write(data, &error))
+}
+
 /// Also loads the first file, so that its errors are printed once, before any process starts.
 fn write_files(plan: &Plan, args: &DevArgs) -> Outcome<Config> {
     for node in &plan.nodes {
         small_file::create_directory_of(&node.file)
-            .and_then(|()| small_file::replace_unsynced(&node.file, node.properties.as_bytes()))
+            .and_then(|()| small_file::replace_secret(&node.file, node.properties.as_bytes()))
             .map_err(|error| Error::failure(format!("{}: {error}", node.file.display())))?;
     }
 
