@@ -1,6 +1,7 @@
 //! Authentication, authorization and quotas: users, ACLs, delegation tokens and client quotas.
 
 pub mod acls;
+mod initial_users;
 pub mod permissions;
 pub mod quotas;
 pub mod tokens;

@@ -2,9 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_base::info;
 use ketcd_base::types::random;
-use ketcd_metadata::image::{ClusterImage, ConfigEntity};
+use ketcd_metadata::image::{ClusterImage, ConfigEntity, is_credential};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_resources::subject;
 use ketcd_security::Secret;
@@ -17,6 +16,9 @@ use crate::errors::ApiError;
 /// The entry that names the credential which PLAIN checks: the last one that was set. Otherwise an old
 /// password would stay valid.
 const PLAIN_ENTRY: &str = "PLAIN";
+
+/// What etcd has about one user, by the names of the entries.
+pub(super) type Entries = BTreeMap<String, String>;
 
 /// A change of one user.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -39,7 +41,7 @@ pub fn plain_verifier(image: &ClusterImage, user: &str) -> Option<(Hash, Verifie
     Some((hash, Verifier::parse(entries.get(Mechanism::Scram(hash).name())?)?))
 }
 
-/// All users with their credentials.
+/// All users with their credentials. A deleted user of `scram.initial.users` is listed with none.
 pub fn users(image: &ClusterImage) -> impl Iterator<Item = (&str, BTreeMap<Hash, Verifier>)> {
     image.configs.iter().filter_map(|(entity, entries)| {
         let ConfigEntity::User(name) = entity else { return None };
@@ -59,6 +61,38 @@ pub fn credentials_of(password: &Secret) -> Vec<CredentialChange> {
     Hash::ALL.map(credential).into()
 }
 
+/// Returns the entries of a user after `changes`.
+pub(super) fn changed(current: &Entries, changes: &[CredentialChange]) -> Result<Entries, ApiError> {
+    let mut entries = current.clone();
+    for change in changes {
+        match change {
+            CredentialChange::Set(hash, verifier) => {
+                let name = Mechanism::Scram(*hash).name();
+                entries.insert(name.to_owned(), verifier.to_text());
+                entries.insert(PLAIN_ENTRY.to_owned(), name.to_owned());
+            }
+            CredentialChange::Delete(hash) => {
+                let name = Mechanism::Scram(*hash).name();
+                entries.remove(name).ok_or_else(|| {
+                    ApiError::new(
+                        ErrorCode::ResourceNotFound,
+                        "Attempt to delete a user credential that does not exist",
+                    )
+                })?;
+                if entries.get(PLAIN_ENTRY).is_some_and(|of_plain| of_plain == name) {
+                    entries.remove(PLAIN_ENTRY);
+                }
+            }
+        }
+    }
+    Ok(entries)
+}
+
+/// Whether the user with these entries exists.
+pub(super) fn has_credential(entries: &Entries) -> bool {
+    entries.keys().any(|name| is_credential(name))
+}
+
 impl Auth {
     /// Changes the credentials of a user.
     pub async fn alter_user(
@@ -67,68 +101,22 @@ impl Auth {
         changes: Vec<CredentialChange>,
         who: &str,
     ) -> Result<(), ApiError> {
-        let change = move |current: &BTreeMap<String, String>| -> Result<_, ApiError> {
-            let mut entries = current.clone();
-            for change in &changes {
-                match change {
-                    CredentialChange::Set(hash, verifier) => {
-                        let name = Mechanism::Scram(*hash).name();
-                        entries.insert(name.to_owned(), verifier.to_text());
-                        entries.insert(PLAIN_ENTRY.to_owned(), name.to_owned());
-                    }
-                    CredentialChange::Delete(hash) => {
-                        let name = Mechanism::Scram(*hash).name();
-                        entries.remove(name).ok_or_else(|| {
-                            ApiError::new(
-                                ErrorCode::ResourceNotFound,
-                                "Attempt to delete a user credential that does not exist",
-                            )
-                        })?;
-                        if entries.get(PLAIN_ENTRY).is_some_and(|of_plain| of_plain == name) {
-                            entries.remove(PLAIN_ENTRY);
-                        }
-                    }
+        let refusal = self.why_user_must_stay(user);
+        let change = move |current: &Entries| -> Result<_, ApiError> {
+            let entries = changed(current, &changes)?;
+            match &refusal {
+                Some(why) if !has_credential(&entries) => {
+                    Err(ApiError::new(ErrorCode::PolicyViolation, why.clone()))
                 }
+                _ => Ok(entries),
             }
-            Ok(entries)
         };
         let entity = ConfigEntity::User(user.to_owned());
         let revision = self.cx.metadata.alter_config(entity.clone(), change).await?;
         self.cx.audit(who, format!("changed credentials of user {user}"), revision);
-        if self.cx.image().config(&entity).is_none() {
+        if !self.cx.image().config(&entity).is_some_and(|entries| has_credential(entries)) {
             self.forget_owner(&subject::user(user)).await;
         }
         Ok(())
     }
-
-    /// Applies `scram.initial.users` as it was at the start.
-    pub async fn set_initial_users(&self) -> Result<(), ApiError> {
-        for (user, password) in &self.cx.broker_config().initial_users {
-            self.set_initial_user(user, password).await?;
-        }
-        Ok(())
-    }
-
-    /// Creates a user. One that exists gets the password only with `scram.initial.users.update`.
-    pub async fn set_initial_user(&self, user: &str, password: &Secret) -> Result<(), ApiError> {
-        let exists = self.cx.image().config(&ConfigEntity::User(user.to_owned())).is_some();
-        let updates = self.cx.broker_config().updates_initial_users;
-        if exists && !(updates && has_other_password(&self.cx.image(), user, password)) {
-            return Ok(());
-        }
-
-        self.alter_user(user, credentials_of(password), "scram.initial.users").await?;
-        if exists {
-            info!(user, "changed the password of a user");
-        } else {
-            info!(user, "created a user");
-        }
-        Ok(())
-    }
-}
-
-/// Whether a credential of the user refuses this password. Costs some milliseconds.
-fn has_other_password(image: &ClusterImage, user: &str, password: &Secret) -> bool {
-    let refuses = |hash| verifier(image, hash, user).is_some_and(|stored| !stored.accepts(hash, password));
-    Hash::ALL.into_iter().any(refuses)
 }

@@ -96,7 +96,7 @@ impl Summary {
             size_bytes: brokers.iter().map(|broker| broker.size_bytes).sum(),
             copy_bytes: brokers.iter().map(|broker| broker.copy_bytes).sum(),
             configurations: configs(|it| !matches!(it, ConfigEntity::User(_) | ConfigEntity::Quota(_))),
-            users: configs(|it| matches!(it, ConfigEntity::User(_))),
+            users: image.user_count(),
             access_rules: image.acls.values().map(|entries| entries.len()).sum(),
             quotas: configs(|it| matches!(it, ConfigEntity::Quota(_))),
             brokers,

@@ -1,4 +1,5 @@
-//! The passwords of `scram.initial.users` change in their files, as they do with a Secret of Kubernetes.
+//! The users of `scram.initial.users` are deleted, and their passwords change in their files, as they do with
+//! a Secret of Kubernetes.
 
 use std::path::Path;
 
@@ -81,4 +82,41 @@ async fn existing_user_keeps_its_password_without_updates() {
     cluster.stop(1);
     cluster.restart(1).await;
     assert!(accepts(cluster.at(1), "old"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn deleted_user_stays_deleted_after_a_restart_and_after_a_new_password() {
+    let folder = directory();
+    let Some(mut cluster) = start(2, folder.path(), "scram.initial.users.update=true").await else { return };
+    // The broker that deletes the user does not have it in its setting, and the one that has it is down.
+    cluster.stop(1);
+    cluster.at(1).add_settings(&["scram.initial.users=broker=old"]);
+    cluster.restart(1).await;
+    cluster.stop(2);
+    cluster.at(1).run(&["user", "delete", "admin", "--yes"]).ok();
+
+    cluster.restart(2).await;
+    cluster.at(2).wait_for_line(0, "a deleted user is still in scram.initial.users");
+    assert!(!accepts(cluster.at(2), "old"));
+    let from = cluster.at(2).line_count();
+    write_password(folder.path(), 2, "new");
+    cluster.at(2).wait_for_line(from, "a deleted user is still in scram.initial.users");
+    assert!(!cluster.at(2).run(&["user", "list"]).ok().contains("admin"));
+
+    cluster.at(2).run_with(&["user", "add", "admin", "--password-file", "-"], "again").ok();
+    assert!(accepts(cluster.at(2), "again"));
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn initial_user_of_the_brokers_cannot_be_deleted() {
+    let folder = directory();
+    let Some(mut cluster) = start(1, folder.path(), "scram.initial.users.update=false").await else { return };
+
+    let refused = cluster.at(1).run(&["user", "delete", "broker", "--yes"]);
+    assert!(
+        refused.code != 0 && refused.stderr.contains("brokers log in to each other as broker"),
+        "{}",
+        refused.stderr
+    );
+    assert!(cluster.at(1).run(&["user", "list"]).ok().contains("broker"));
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 
 use jiff::Timestamp;
 use ketcd_broker::admin::topics::is_internal;
-use ketcd_metadata::image::{ClusterImage, ConfigEntity, TopicImage};
+use ketcd_metadata::image::{ClusterImage, TopicImage};
 use ketcd_tier::{Loss, TierError};
 
 use super::contents::{Contents, GroupOffsets};
@@ -42,7 +42,7 @@ fn topics(image: &ClusterImage) -> impl Iterator<Item = &TopicImage> {
 }
 
 fn restored(Contents { image, partitions, logs, groups, .. }: &Contents) -> Vec<String> {
-    let users = image.configs.keys().filter(|entity| matches!(entity, ConfigEntity::User(_))).count();
+    let users = image.user_count();
     let mut lines = vec![format!(
         "{}, {}, {}, and all dynamic settings and quotas",
         count(image.topic_names.len(), "topic"),
