@@ -60,6 +60,7 @@ impl Security {
         let hosts = keys.advertised_listeners.iter().map(|listener| listener.host.clone());
         Ok(AdminAccess {
             is_restricted: keys.admin_port_is_restricted(),
+            restricts_metrics: keys.metrics_are_restricted(),
             token: keys.admin_token.clone(),
             metrics_token: keys.admin_metrics_token.clone(),
             tls: tls.transpose()?,

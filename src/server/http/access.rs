@@ -52,11 +52,13 @@ pub enum Admission {
 /// Who may read what.
 #[derive(Debug, Clone, Default)]
 pub struct AdminAccess {
-    /// Whether a token is needed for everything except the plain results of probes and the files of the web
-    /// UI.
+    /// Whether a token is needed for everything except `/metrics`, the plain results of probes and the files
+    /// of the web UI.
     pub is_restricted: bool,
+    /// Whether `/metrics` needs a token.
+    pub restricts_metrics: bool,
     pub token: Option<Secret>,
-    /// Opens `/metrics` alone, and closes it for clients without a token.
+    /// Opens `/metrics` alone.
     pub metrics_token: Option<Secret>,
     pub tls: Option<Arc<Tls<ServerConfig>>>,
     /// Host names of this broker, as clients know them.
@@ -71,7 +73,7 @@ impl AdminAccess {
     const fn refusal(&self) -> &'static str {
         match self.token {
             Some(_) => "this needs the header Authorization: Bearer TOKEN, with the broker's admin.token",
-            None => "set admin.token, or bind admin.listen to loopback",
+            None => "the cluster has logins or ACLs: log in to the web UI, or set admin.token and send it",
         }
     }
 
@@ -121,7 +123,8 @@ pub(crate) async fn check(
             set admin.hosts";
         return (StatusCode::MISDIRECTED_REQUEST, text).into_response();
     }
-    let admission = match (access.is_restricted || metrics_token.is_some(), has_token) {
+    let is_restricted = if is_metrics { access.restricts_metrics } else { access.is_restricted };
+    let admission = match (is_restricted, has_token) {
         (false, _) => Admission::Open,
         (true, true) => Admission::Token,
         (true, false) if is_metrics => Admission::Refused(

@@ -94,6 +94,7 @@ fn restricted_admin_port_shows_only_yes_and_no_without_its_token() {
     block_on(async {
         let access = AdminAccess {
             is_restricted: true,
+            restricts_metrics: true,
             token: Some("open-sesame".into()),
             hosts: vec!["kafka-0.example".to_owned()],
             ..AdminAccess::default()

@@ -12,7 +12,7 @@ test("records need a login, and the user's access rules apply", async () => {
   await broker.run("acl add --user ann --topic salaries --operation describe");
   await broker.produce("orders", [{ value: "an order" }]);
   await broker.produce("salaries", [{ value: "a salary" }]);
-  assert.equal((await broker.fetch("records?topic=orders")).status, 403);
+  assert.equal((await broker.fetch("records?topic=orders")).status, 401);
   const page = await open(`${broker.url}/#/topics/orders/records`);
   await logIn(page, "ann", "wrong");
   await sees(page, "wrong user or password");
@@ -26,13 +26,13 @@ test("records need a login, and the user's access rules apply", async () => {
   const first = await sessionOfPage();
   assert.equal((await broker.fetch("records?topic=orders", first)).status, 200);
   await page.getByRole("button", { name: "Log out" }).click();
-  await sees(page, "Log in as a user");
-  assert.equal((await broker.fetch("records?topic=orders", first)).status, 403, "a logout ends the session");
+  await sees(page, /log in as a user/i);
+  assert.equal((await broker.fetch("records?topic=orders", first)).status, 401, "a logout ends the session");
   await logIn(page, "ann", "pässword");
   await sees(page, "Logged in as ann");
   const second = await sessionOfPage();
   await broker.run("user add ann --replace --password-file -", "another");
-  assert.equal((await broker.fetch("records?topic=orders", second)).status, 403, "a new password ends the session");
+  assert.equal((await broker.fetch("records?topic=orders", second)).status, 401, "a new password ends the session");
 
   const attempt = async (/** @type {string} */ password) => (await broker.post("session", { user: "ann", password })).status;
   const statuses = await Promise.all(Array.from({ length: 20 }, () => attempt("guess")));
@@ -101,11 +101,15 @@ test("a cluster without logins shows records only to a user with a password", as
 });
 
 test("without passwords the view of records says that it is not to be had", async () => {
-  const broker = await dev("--tls", "--set", "ssl.client.auth=required", "--set", "admin.tls=true", "--topic", "orders");
+  const settings = ["ssl.client.auth=required", "admin.tls=true", "admin.token=sesame"].flatMap((setting) => ["--set", setting]);
+  const broker = await dev("--tls", ...settings, "--topic", "orders");
   assert.match(broker.url, /^https:/);
   const page = await open(`${broker.url}/#/topics/orders/records`, { ignoreHTTPSErrors: true });
+  await page.getByLabel("Token").fill("sesame");
+  await page.keyboard.press("Enter");
   await sees(page, "authenticate with certificates or OAuth");
-  assert.equal(await page.evaluate(async () => (await fetch("api/records?topic=orders")).status), 403);
+  const request = { headers: { authorization: "Bearer sesame" } };
+  assert.equal(await page.evaluate(async (request) => (await fetch("api/records?topic=orders", request)).status, request), 403);
   await page.goto(`${broker.url}/#/topics/orders`);
   await sees(page, /Partition.*Leader.*In sync/s);
   await page.getByRole("link", { name: "Overview" }).click();

@@ -59,7 +59,7 @@ test("an action needs the permissions of its Kafka request", async () => {
   await broker.run("acl add --user ann --topic salaries --operation read");
   await broker.run("acl add --user ann --group payroll --operation describe");
   await broker.run("group seek payroll --topic salaries --to-latest --yes");
-  assert.equal((await broker.post("produce", { topic: "orders", value: "v" })).status, 403);
+  assert.equal((await broker.post("produce", { topic: "orders", value: "v" })).status, 401);
   const page = await open(`${broker.url}/#/topics/orders/records`);
   await logIn(page, "ann", "password");
   await sees(page, "Logged in as ann");

@@ -107,7 +107,7 @@ test("each action needs the permission of its Kafka request, and is logged with 
   await page.close();
 
   for (const { route, body, confirm, logged } of ACTIONS) {
-    assert.equal((await broker.post(route, { ...body, confirm })).status, 403);
+    assert.equal((await broker.post(route, { ...body, confirm })).status, 401);
     assert.match(await (await broker.post(route, { ...body, confirm }, session)).text(), /ACLs do not allow user/);
     await eventually(async () => assert.match(broker.log.text, new RegExp(`do not allow .* to ${logged}.* user="?ann`)));
   }

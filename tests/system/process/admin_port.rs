@@ -180,3 +180,36 @@ fn labels_are_well_formed(labels: &str) -> bool {
         }
     }
 }
+
+#[test]
+fn loopback_port_of_a_cluster_with_logins_or_acls_shows_only_probes_and_metrics() {
+    let acls = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (arguments, status_of_metrics) in [
+        (&["--sasl"][..], 200),
+        (&["--set", acls], 200),
+        (&["--sasl", "--set", "admin.metrics.token=scrape"], 401),
+        (&["--sasl", "--set", "admin.token=sesame"], 401),
+    ] {
+        let data = directory();
+        let node = Broker::dev(data.path(), arguments).started();
+        for path in ["/api/topics", "/api/groups", "/api/cluster", "/api/broker?id=0", "/version"] {
+            assert_eq!(node.admin(path).0, 401, "{arguments:?} {path}");
+        }
+        for path in ["/livez", "/readyz?verbose", "/startupz", "/healthz"] {
+            assert_eq!(node.admin(path), (200, "ok".to_owned()), "{arguments:?} {path}");
+        }
+        assert_eq!(node.admin("/metrics").0, status_of_metrics, "{arguments:?}");
+    }
+}
+
+#[test]
+fn check_of_a_file_finds_an_admin_port_that_scripts_cannot_read() {
+    let folder = directory();
+    let file = folder.path().join("server.properties");
+    let acls = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    for (lines, is_found) in [(acls, true), (&format!("{acls}\nadmin.token=sesame"), false), ("", false)] {
+        std::fs::write(&file, format!("etcd.endpoints=embedded\n{lines}")).unwrap();
+        let (code, output) = ketcd(&["config", "check", file.to_str().unwrap()]);
+        assert_eq!((code, output.contains("set admin.token")), (0, is_found), "{output}");
+    }
+}

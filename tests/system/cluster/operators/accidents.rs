@@ -158,7 +158,7 @@ impl Operator {
         clock.set_days_ahead(days);
 
         let warns = |operator: &Self| {
-            operator.cluster.brokers[&broker].admin("/readyz?verbose").1.contains("its clock is")
+            operator.cluster.brokers[&broker].metric(r#"ketcd_warnings{kind="clock_differs"}"#) > 0.0
         };
         eventually_blocking("the broker warns of its clock", || warns(self));
         work(self);
