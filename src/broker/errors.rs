@@ -150,6 +150,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::BucketUnknown { .. }
         | MetadataError::OtherAdoption { .. }
         | MetadataError::SharedWithKubernetes
+        | MetadataError::OpenEtcd { .. }
         | MetadataError::UnsupportedFeature { .. }
         | MetadataError::InvalidOption { .. }
         | MetadataError::StateFile { .. } => ErrorCode::UnknownServerError,

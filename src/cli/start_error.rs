@@ -22,6 +22,9 @@ pub fn start_error(error: &anyhow::Error) -> Error {
                      (docs/etcd.md#tls-and-authentication)",
                 )
             }
+            MetadataError::OpenEtcd { .. } => config(text)
+                .help("make etcd require a certificate or a login: docs/etcd.md#tls-and-authentication")
+                .help("on a network that you trust, allow it: etcd.insecure=true"),
             MetadataError::OtherAdoption { .. } => config(text)
                 .help(
                     "after a second adoption, use an empty etcd or another cluster.name, and copy the \

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::memory::MemoryPool;
+use ketcd_base::types::text::url_without_secrets;
 use ketcd_security::sasl::listener::ListenerSecurity;
 use ketcd_security::tls::ClientAuth;
 
@@ -123,12 +124,23 @@ fn check_per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) {
 /// A client that can write to etcd controls the cluster: the connection to etcd must not be weaker than those
 /// of clients (rule X15).
 fn check_etcd(config: &BrokerConfig, settings: &Settings, problems: &mut Vec<Problem>) {
-    if is_plain(&config.etcd.endpoints) && config.is_secured() && !settings.boolean("etcd.insecure") {
+    if !config.needs_protected_etcd() {
+        return;
+    }
+    let etcd = &config.etcd;
+    if is_plain(&etcd.endpoints) {
         problems.push(
             Problem::error("clients authenticate, but the connection to etcd is not encrypted")
                 .at(&settings.origin("etcd.endpoints"))
                 .detail("a client that can write to etcd can create users and ACLs")
                 .help("use https:// endpoints with etcd.tls.cert, or allow it: etcd.insecure=true"),
+        );
+    } else if etcd.credentials.is_none() && etcd.tls_identity.is_none() {
+        problems.push(
+            Problem::warning("the cluster has logins or ACLs, but the broker has no login for etcd")
+                .at(&settings.origin("etcd.endpoints"))
+                .detail("an etcd that serves it serves everybody, and the broker does not start on that")
+                .help("set etcd.tls.cert or etcd.user, or allow an open etcd: etcd.insecure=true"),
         );
     }
 }
@@ -210,7 +222,7 @@ fn etcd(keys: EtcdConfig, settings: &Settings, problems: &mut Vec<Problem>) -> E
     let credentials = pair(settings, "etcd.user", "etcd.password", problems);
     let tls_identity = pair(settings, "etcd.tls.cert", "etcd.tls.key", problems);
     let creates_login = settings.boolean("etcd.login.create");
-    if credentials.is_some() && is_plain(&endpoints) && !creates_login && !settings.boolean("etcd.insecure") {
+    if credentials.is_some() && is_plain(&endpoints) && !creates_login && !keys.is_insecure {
         problems.push(
             Problem::error("etcd.password would be sent without encryption")
                 .about("etcd.password")
@@ -267,6 +279,12 @@ fn etcd_endpoints(settings: &Settings, problems: &mut Vec<Problem>) -> EtcdEndpo
                 .help("for one node without a server: etcd.endpoints=embedded, or `ketcd dev`"),
         );
     }
+    // A comma in a password splits it over two entries, so this cannot be checked for each entry.
+    if texts.iter().any(|text| text.contains('@')) {
+        let what = format!("= {:?} has a login", url_without_secrets(&texts.join(",")));
+        problems.push(settings.error("etcd.endpoints", &what).help("set etcd.user and etcd.password"));
+        return EtcdEndpoints::Servers(Vec::new());
+    }
     let scheme = if settings.text("etcd.tls.ca").is_some() { "https" } else { "http" };
     let mut servers = Vec::new();
     for text in texts {
@@ -277,7 +295,7 @@ fn etcd_endpoints(settings: &Settings, problems: &mut Vec<Problem>) -> EtcdEndpo
             servers.push(url.trim_end_matches('/').to_owned());
             continue;
         }
-        let what = format!("has {text:?}, which is not an address of etcd");
+        let what = format!("has {:?}, which is not an address of etcd", url_without_secrets(&text));
         let mut problem =
             settings.error("etcd.endpoints", &what).help("write http://host:2379 or https://host:2379");
         problem.details.extend(parsed.and_then(Result::err));

@@ -201,6 +201,12 @@ pub enum MetadataError {
          etcd.allow.kubernetes=true"
     )]
     SharedWithKubernetes,
+    /// The cluster has logins or ACLs, and everybody who reaches etcd could change them.
+    #[error(
+        "the cluster has logins or ACLs, but etcd at {endpoint} serves clients that have neither a password \
+         nor a certificate: whoever reaches it can create users and ACLs"
+    )]
+    OpenEtcd { endpoint: String },
     /// The cluster uses a feature at a level that this version does not support.
     #[error(
         "the cluster is at level {finalized} of {feature}, this version supports {supported}: start a \
@@ -271,6 +277,7 @@ impl MetadataError {
             | Self::ClusterInBucket { .. }
             | Self::BucketUnknown { .. }
             | Self::SharedWithKubernetes
+            | Self::OpenEtcd { .. }
             | Self::UnsupportedFeature { .. }
             | Self::InvalidOption { .. }
             | Self::StateFile { .. } => Remedy::Operator,

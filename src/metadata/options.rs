@@ -25,6 +25,8 @@ pub struct ConnectionOptions {
     pub password: Option<Password>,
     /// Whether a server without authentication is accepted although there is a user.
     pub is_login_optional: bool,
+    /// Whether a start refuses servers that need neither a password nor a client certificate (rule X15).
+    pub must_be_protected: bool,
     /// TLS; `None`: plain text.
     pub tls: Option<TlsOptions>,
     /// Maximum wait for one response, unless the last responses were slow.
@@ -156,6 +158,7 @@ impl ConnectionOptions {
             user: None,
             password: None,
             is_login_optional: false,
+            must_be_protected: false,
             tls: None,
             request_timeout: REQUEST_TIMEOUT,
         }

@@ -32,7 +32,13 @@ impl StoredCluster {
         Ok(self.connector.enable_auth(&self.keys, options).await?)
     }
 
+    /// Fails if etcd must be protected and serves everybody, as the start of a broker does.
+    pub async fn check_protection(&self) -> Result<(), MetadataError> {
+        self.connector.check_protection().await
+    }
+
     pub async fn publish_part(&self, part: &[u8]) -> Result<PartLease, MetadataError> {
+        self.check_protection().await?;
         if self.connector.holds_kubernetes().await? {
             return Err(MetadataError::SharedWithKubernetes);
         }

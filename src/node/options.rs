@@ -116,6 +116,7 @@ pub fn etcd_servers(config: &Arc<Config>, endpoints: &[String]) -> ConnectionOpt
         user: etcd.credentials.as_ref().map(|(user, _)| user.clone()),
         password,
         is_login_optional: etcd.creates_login,
+        must_be_protected: config.broker().needs_protected_etcd(),
         tls: (is_https || etcd.tls_ca.is_some() || etcd.tls_identity.is_some()).then(|| TlsOptions {
             ca: etcd.tls_ca.clone(),
             identity: etcd.tls_identity.clone(),
@@ -132,6 +133,11 @@ pub async fn start_etcd(
     clock: &Clock,
 ) -> anyhow::Result<(Option<EmbeddedEtcd>, ConnectionOptions)> {
     let keys = config.broker();
+    // The store that `ketcd meta copy` has left still has the credentials of users, and nothing opens it.
+    let copied = state_dir(keys).join(embedded_etcd::COPIED_FILE_NAME);
+    if let Err(error) = sys::files::private::restrict(&copied) {
+        warn!(path = %copied.display(), %error, "other users may be able to read the metadata");
+    }
     let listen = match &keys.etcd.endpoints {
         EtcdEndpoints::Servers(endpoints) => return Ok((None, etcd_servers(config, endpoints))),
         EtcdEndpoints::Embedded { listen } => *listen,
@@ -139,8 +145,7 @@ pub async fn start_etcd(
     if !keys.dev_ephemeral {
         check_not_copied(&state_dir(keys))?;
     }
-    let password_file = state_dir(keys).join(EMBEDDED_PASSWORD_FILE);
-    let password = keys.is_secured().then(|| kept_password(&password_file)).transpose()?;
+    let password = embedded_password(keys, &state_dir(keys))?;
     let embedded = EmbeddedEtcd::start(EmbeddedOptions {
         path: (!keys.dev_ephemeral).then(|| state_dir(keys).join(embedded_etcd::FILE_NAME)),
         listen,
@@ -156,6 +161,11 @@ pub async fn start_etcd(
         ..ConnectionOptions::new(vec![embedded.endpoint()])
     };
     Ok((Some(embedded), connection))
+}
+
+/// The password of the embedded etcd in `directory`, if the cluster has logins or ACLs.
+pub fn embedded_password(keys: &BrokerConfig, directory: &Path) -> std::io::Result<Option<String>> {
+    keys.is_secured().then(|| kept_password(&directory.join(EMBEDDED_PASSWORD_FILE))).transpose()
 }
 
 /// Fails if the cluster in `directory` has moved to another etcd: a new store would have none of its

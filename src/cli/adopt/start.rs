@@ -9,7 +9,7 @@ use std::time::Duration;
 use futures_util::future::join_all;
 use ketcd_base::net;
 use ketcd_base::types::{BrokerId, Clock};
-use ketcd_config::problem::Severity;
+use ketcd_config::problem::{Problem, Severity};
 use ketcd_config::{self as config, BrokerConfig, Config, Entry, EtcdEndpoints, LoadOptions};
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::backup::Backup;
@@ -57,7 +57,9 @@ impl Start {
             security.admin(keys).map_err(|error| start_error(&error))?;
         }
 
-        let of_settings = config.warnings().iter().map(|problem| problem.headline.clone());
+        let is_known =
+            |problem: &&Problem| has_endpoints || problem.place != Some(config.settings().origin(ENDPOINTS));
+        let of_settings = config.warnings().iter().filter(is_known).map(|problem| problem.headline.clone());
         let warnings = of_settings.chain(security.certificate_warnings(keys));
         let warnings =
             warnings.map(|why| Difference { what: "warning at the start".to_owned(), why }).collect();
@@ -84,9 +86,8 @@ impl Start {
     pub async fn check_etcd(&self, cluster_id: &str) -> Outcome<Option<String>> {
         let keys = self.config.broker();
         if !self.has_endpoints {
-            let needs_tls = keys.is_secured() && !self.config.settings().boolean("etcd.insecure");
-            let tls = if needs_tls {
-                ". Your clients log in, so a broker will refuse an etcd without TLS"
+            let tls = if keys.needs_protected_etcd() {
+                ". Your clients log in, so a broker will refuse an etcd without TLS or without authentication"
             } else {
                 ""
             };
@@ -111,6 +112,12 @@ impl Start {
     async fn ask_etcd(&self, endpoints: &[String], cluster_id: &str) -> Result<(), MetadataError> {
         let keys = Keys::under(&self.config.broker().etcd.prefix);
         let stored = StoredCluster::new(etcd_servers(&self.config, endpoints), keys)?;
+
+        // With `etcd.login.create`, the first broker will protect the etcd.
+        let etcd = &self.config.broker().etcd;
+        if !(etcd.creates_login && etcd.credentials.is_some()) {
+            stored.check_protection().await?;
+        }
 
         let now = Clock::system().now_ms();
         let adopted = Backup::new(ClusterValue::new(cluster_id.to_owned(), now), 1, now);

@@ -3,6 +3,7 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ketcd_base::types::text::url_without_secrets;
 use ketcd_metadata::inspect::StoredCluster;
 use ketcd_metadata::keys::Keys;
 use ketcd_metadata::{ConnectionOptions, MetadataError, TlsOptions};
@@ -17,7 +18,7 @@ pub(super) const DEV_CLUSTER: &str = "dev";
 pub struct EtcdArgs {
     /// Addresses of the etcd servers, separated by commas; the default is the embedded etcd of `ketcd dev`
     /// [default: http://127.0.0.1:9292]
-    #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS")]
+    #[arg(long = "etcd", value_name = "ENDPOINTS", env = "KETCD_ETCD_ENDPOINTS", hide_env_values = true)]
     pub(super) endpoints: Option<String>,
     /// Name of the cluster: its keys are under /ketcd/NAME [default: dev]
     #[arg(long, value_name = "NAME", env = "KETCD_CLUSTER_NAME")]
@@ -92,6 +93,7 @@ impl EtcdArgs {
             user: self.user.clone(),
             password: self.password.as_ref().map(|password| password.reveal().to_owned().into()),
             is_login_optional: true,
+            must_be_protected: false,
             tls,
             request_timeout: self.timeout,
         }
@@ -119,11 +121,12 @@ impl EtcdArgs {
 
     /// Converts an error of etcd.
     pub fn error(&self, error: &MetadataError) -> Error {
+        let place = url_without_secrets(self.endpoints());
         if !matches!(error, MetadataError::Unreachable { .. }) {
-            return Error::failure(error.to_string()).at(self.endpoints());
+            return Error::failure(error.to_string()).at(place);
         }
         Error::new(ErrorKind::Unreachable, error.to_string())
-            .at(self.endpoints())
+            .at(place)
             .help(
                 "`ketcd dev --port P` serves its embedded etcd at port P + 200: --etcd http://127.0.0.1:PORT",
             )

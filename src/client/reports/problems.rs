@@ -201,8 +201,8 @@ enumeration! {
         EtcdCompactionRefused => "etcd_compaction_refused",
         /// The broker's etcd user may not read etcd's status, so the broker cannot check the health of etcd.
         EtcdStatusRefused => "etcd_status_refused",
-        /// `etcd.user` is set, but etcd also serves clients that do not log in. A broker with a client
-        /// certificate for etcd does not check this.
+        /// etcd serves clients that have neither a password nor a certificate. With logins or ACLs, a broker
+        /// does not start again on it, unless `etcd.insecure` is set.
         EtcdAuthenticationOff => "etcd_authentication_off",
         /// This broker leads no partitions that another broker can lead, because you have drained it.
         LeadershipsDrained => "leaderships_drained",

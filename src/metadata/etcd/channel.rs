@@ -20,7 +20,7 @@ use crate::options::ConnectionOptions;
 /// server.
 const PING_INTERVAL: Duration = Duration::from_secs(6);
 /// The key of a read that only shows how etcd responds.
-const UNUSED_KEY: &str = "/ketcd";
+pub(super) const UNUSED_KEY: &str = "/ketcd";
 
 /// The `host:port` of an endpoint; `None` if it is malformed.
 pub(crate) fn address(endpoint: &str) -> Option<String> {

@@ -174,6 +174,10 @@ impl Connector {
         Self::from_parts(options, Arc::clone(&self.0.login), response_time)
     }
 
+    pub(super) fn options(&self) -> &ConnectionOptions {
+        &self.0.options
+    }
+
     pub(super) fn endpoints(&self) -> &[String] {
         &self.0.options.endpoints
     }
@@ -227,19 +231,6 @@ impl Connector {
             self.0.login.forget(&identity);
         }
         Ok(self.0.login.identity(&channel, &self.0.response_time).await? != Identity::Anonymous)
-    }
-
-    /// Whether this broker has a user, but etcd is seen to serve anyone. A client certificate may stand for a
-    /// user, and a new login for each check would cost etcd too much, so with a certificate this is `false`.
-    pub(super) async fn is_login_ignored(&self) -> bool {
-        let options = &self.0.options;
-        let has_certificate = options.tls.as_ref().is_some_and(|tls| tls.identity.is_some());
-        if options.user.is_none() || has_certificate {
-            return false;
-        }
-
-        let Ok(connection) = self.connection() else { return false };
-        matches!(self.read_without_login(connection.channel).await, Some(Ok(())))
     }
 
     /// `None` after a timeout.

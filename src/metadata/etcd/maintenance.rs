@@ -11,6 +11,7 @@ use tokio_util::sync::CancellationToken;
 use super::call_error::CallError;
 use super::client::Connector;
 use super::members::{MemberFaults, Members};
+use super::protection::ProtectionChecks;
 use crate::context::EtcdContext;
 use crate::options::MaintenanceOptions;
 
@@ -47,8 +48,8 @@ pub struct EtcdDatabase {
     pub status_refusal: Option<String>,
     /// Why etcd does not let this user compact its history, if the servers are dedicated to ketcd.
     pub compaction_refusal: Option<String>,
-    /// This broker has a user, but etcd has authentication off.
-    pub ignores_login: bool,
+    /// Whether etcd serves everybody, although it must be protected or this broker has a user.
+    pub is_open: bool,
 }
 
 impl EtcdDatabase {
@@ -69,6 +70,7 @@ pub(crate) async fn run(
     let history = History { kept: options.history, remembered: None };
     let mut compaction = options.is_dedicated.then_some(Compaction { history, permission: None });
     let mut weak_checks = 0;
+    let mut protection = ProtectionChecks::default();
     loop {
         // The session reports an unavailable etcd.
         if let Ok(mut found) = context.connector.database(context.cell.image().revision).await {
@@ -85,7 +87,7 @@ pub(crate) async fn run(
             if let Some(compaction) = &mut compaction {
                 found.compaction_refusal = compaction.run(&context, found.revision).await;
             }
-            found.ignores_login = context.connector.is_login_ignored().await;
+            found.is_open = protection.is_open(&context.connector).await;
             log_changes(&database.borrow(), &found);
             database.send_replace(found);
         }

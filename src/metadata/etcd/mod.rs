@@ -9,6 +9,7 @@ mod login;
 pub(super) mod maintenance;
 pub mod member_data;
 pub mod members;
+mod protection;
 mod response_time;
 pub(super) mod start_wait;
 mod tls;

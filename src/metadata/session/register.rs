@@ -92,6 +92,10 @@ impl Registrar {
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
                 self.connector.enable_auth(&self.keys, &self.options.connection).await?;
             }
+            // A running broker only reports an open etcd: a refusal would stop its clients.
+            if self.session.broker().is_none() {
+                self.connector.check_protection().await?;
+            }
             // The lease comes after the checks: the grants of a broker that waits for an operator would hide
             // that etcd was restored.
             let sent = self.options.clock.elapsed();
@@ -316,6 +320,10 @@ impl Registrar {
     /// Checks the cluster, then takes an automatic node id for a broker that has none.
     pub async fn choose_node_id(&mut self) -> Result<BrokerId, MetadataError> {
         self.check_cluster().await?;
+        // With `etcd.login.create`, the registration protects etcd and then checks it.
+        if !self.options.creates_login {
+            self.connector.check_protection().await?;
+        }
         self.take_node_id().await
     }
 

@@ -26,6 +26,7 @@ mod many_topics;
 mod memory;
 mod meta_copy;
 mod nodes;
+mod open_etcd;
 mod outage;
 mod outage_start;
 mod passwords;

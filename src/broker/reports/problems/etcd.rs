@@ -224,14 +224,15 @@ fn unreadable_values(keys: &BTreeSet<Key>) -> Option<Problem> {
 }
 
 pub(super) fn without_authentication(database: &EtcdDatabase) -> Option<Problem> {
-    if !database.ignores_login {
+    if !database.is_open {
         return None;
     }
 
     let warning = Message {
-        fact: "etcd.user is set, but etcd has authentication off",
+        fact: "etcd has authentication off, and needs no client certificate",
         consequence: "any client that can connect to etcd can change the cluster",
-        repair: "create the user in etcd. When all brokers have its password, run `etcdctl auth enable`",
+        repair: "start etcd with --client-cert-auth if all brokers have etcd.tls.cert. Or create etcd.user \
+            in etcd, and when all brokers have its password, run `etcdctl auth enable`",
     }
     .of(ProblemKind::EtcdAuthenticationOff, 1);
     Some(warning)
