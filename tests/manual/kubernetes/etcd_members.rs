@@ -11,7 +11,7 @@ use crate::kubernetes::commands::{LIMIT, print_time, run, until_says};
 async fn member_joins_again_and_a_backup_replaces_a_lost_etcd() {
     let mut cluster = Cluster::empty("members", 3);
     create_login("members");
-    cluster.kubectl("create -f deploy/kubernetes/components/backup/claim.yaml");
+    cluster.kubectl("create -f deploy/kubernetes/once/backup-claim.yaml");
     cluster.apply_overlay("backup-keep-data");
     let load = Load::start(&cluster, Workload::at_full_pace()).await;
     let status = cluster.attempt("exec ketcd-etcd-0 -- etcdctl auth status").unwrap();

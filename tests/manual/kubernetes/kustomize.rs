@@ -1,12 +1,13 @@
-//! Mistakes with an overlay, and the ways back, under load.
+//! Mistakes with an overlay and the ways back, under load; and the upgrade of an overlay with `--prune`.
 
 use std::time::Instant;
 
 use harness::load::history::now_ms;
 use harness::load::{Load, Workload};
+use tempfile::TempDir;
 
 use crate::kubernetes::cluster::Cluster;
-use crate::kubernetes::commands::{print_time, script, until_says};
+use crate::kubernetes::commands::{attempt, documented, print_time, run, script, until_says};
 use crate::kubernetes::faults::longest_pause;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
@@ -65,4 +66,109 @@ async fn earlier_overlay_undoes_a_pruned_mistake_and_a_deleted_set_comes_back() 
     assert!(took.as_secs() < 90, "no broker waits for all of controlled.shutdown.wait.ms");
     assert_eq!(load.finish(&mut cluster).await.lost(), 0);
     cluster.delete();
+}
+
+/// The ways in which `kubectl apply` finds the objects that have left an overlay.
+const PRUNING: [&str; 4] = [
+    "-l app.kubernetes.io/instance=ketcd",
+    "--all --prune-allowlist=core/v1/PersistentVolumeClaim",
+    "--applyset=configmap/applied",
+    "--applyset=configmap/applied --server-side",
+];
+
+/// A user's overlay for production with backups, beside a copy of the folder `deploy`. Its pods need not run.
+struct OwnOverlay {
+    cluster: Cluster,
+    folder: TempDir,
+    pruning: &'static str,
+}
+
+impl OwnOverlay {
+    /// Installs the overlays of 0.7.0, which list the namespace and the claim of the backups.
+    fn install(namespace: &str, pruning: &'static str) -> Self {
+        // The namespace gets its label for pod security from the overlay.
+        run("kubectl", &["create", "namespace", namespace]);
+        let cluster = Cluster { namespace: namespace.to_owned(), brokers: 3 };
+        let overlay = Self { cluster, folder: harness::directory(), pruning };
+        let commit = "$(cat tests/integration/released/versions/0.7.0/commit)";
+        overlay.shell(&format!("git archive {commit} deploy | tar -xC $0")).unwrap();
+        overlay.name("production", "backup");
+        overlay.apply().unwrap();
+        until_says("data-ketcd-2", || overlay.cluster.attempt("get pvc"));
+        overlay
+    }
+
+    /// Runs a script, in which `$0` is the folder of the overlay.
+    fn shell(&self, script: &str) -> Result<String, String> {
+        attempt("sh", &["-ec", script, self.folder.path().to_str().unwrap()])
+    }
+
+    fn name(&self, overlay: &str, component: &str) {
+        let text = format!(
+            "{{namespace: {}, resources: [deploy/kubernetes/overlays/{overlay}], components: \
+             [deploy/kubernetes/components/{component}]}}",
+            self.cluster.namespace
+        );
+        std::fs::write(self.folder.path().join("kustomization.yaml"), text).unwrap();
+    }
+
+    fn fetch_this_version(&self) {
+        self.shell("rm -r $0/deploy; cp -r deploy $0").unwrap();
+    }
+
+    fn apply(&self) -> Result<String, String> {
+        let Self { cluster: Cluster { namespace, .. }, pruning, .. } = self;
+        self.shell(&format!("KUBECTL_APPLYSET=true kubectl -n {namespace} apply -k $0 --prune {pruning}"))
+    }
+
+    /// A text that changes when the namespace or a claim is replaced, or is about to be deleted.
+    fn data(&self) -> String {
+        self.cluster.kubectl(&format!(
+            "get namespace/{} pvc/ketcd-backups pvc/data-ketcd-0 pvc/data-ketcd-1 pvc/data-ketcd-2 -o \
+             jsonpath={{.items[*].metadata.uid}}{{..deletionTimestamp}}",
+            self.cluster.namespace
+        ))
+    }
+}
+
+#[test]
+fn upgrade_with_pruning_fails_unchanged_and_keeps_all_data_after_the_step_of_the_changelog() {
+    for (number, pruning) in PRUNING.into_iter().enumerate() {
+        let namespace = format!("upgraded-{number}");
+        let overlay = OwnOverlay::install(&namespace, pruning);
+        let data = overlay.data();
+
+        overlay.fetch_this_version();
+        for (resource, component) in [("production", "backup-jobs"), ("production-brokers", "backup")] {
+            overlay.name(resource, component);
+            overlay.apply().expect_err("an old name is refused");
+        }
+        assert_eq!(overlay.data(), data, "{pruning}");
+
+        let step = documented("docs/changelog.md", "last-applied-configuration-");
+        overlay.shell(&step.replace("namespace=ketcd", &format!("namespace={namespace}"))).unwrap();
+        overlay.name("production-brokers", "backup-jobs");
+        overlay.apply().unwrap();
+        assert_eq!(overlay.data(), data, "{pruning}");
+
+        overlay.shell("kubectl delete -k $0").unwrap();
+        assert_eq!(overlay.data(), data, "{pruning}");
+        let shown = overlay.cluster.kubectl(&format!("get namespace {namespace} --show-labels"));
+        assert!(shown.contains("pod-security.kubernetes.io/enforce=restricted"), "{shown}");
+        overlay.cluster.delete();
+    }
+}
+
+/// This shows that the step of the changelog is needed, and that the test above would notice its failure.
+#[test]
+fn upgrade_with_pruning_and_the_new_names_alone_would_delete_data() {
+    for (number, pruning) in PRUNING.into_iter().enumerate() {
+        let overlay = OwnOverlay::install(&format!("unprepared-{number}"), pruning);
+        overlay.fetch_this_version();
+        overlay.name("production-brokers", "backup-jobs");
+
+        let applied = overlay.apply().unwrap();
+        assert!(applied.contains("persistentvolumeclaim/ketcd-backups pruned"), "{pruning}: {applied}");
+        overlay.cluster.delete();
+    }
 }

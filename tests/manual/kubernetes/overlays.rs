@@ -38,7 +38,7 @@ fn monitoring_becomes_ready_with_prometheus_operator() {
 #[test]
 fn production_is_secured_and_takes_over_a_renewed_certificate() {
     run("tests/manual/kubernetes/etcd-tls.sh", &[]);
-    let cluster = is_ready_soon("production", "ketcd", 3);
+    let cluster = is_ready_soon("production-brokers", "ketcd", 3);
     let zones = "jsonpath={.items[*].metadata.labels.topology\\.kubernetes\\.io/zone}";
     let zones = kubectl("ketcd", &["get", "pods", "-o", zones]);
     let mut zones: Vec<&str> = zones.split_whitespace().collect();

@@ -52,13 +52,10 @@ fn inline_configuration(objects: &mut Vec<Value>) {
 }
 
 /// The objects by kind and name, without expected differences: the place of the brokers' configuration; helm
-/// creates no namespaces, keeps its claim by an annotation, binds it with a job, and names its brokers in the
-/// first alert.
+/// lists the claim of the backups, binds it with a job, and names its brokers in the first alert.
 fn comparable(mut objects: Vec<Value>) -> Vec<Value> {
     inline_configuration(&mut objects);
-    objects.retain(|object| {
-        !["Namespace", "PersistentVolumeClaim", "Job"].iter().any(|kind| object["kind"] == *kind)
-    });
+    objects.retain(|object| !["PersistentVolumeClaim", "Job"].iter().any(|kind| object["kind"] == *kind));
     for object in &mut objects {
         object["metadata"].as_object_mut().unwrap().remove("namespace");
         // The default type of services.

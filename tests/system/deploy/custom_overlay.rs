@@ -6,7 +6,7 @@ use ketcd::security::sasl::listener::SecurityProtocol;
 use serde_json::Value;
 
 use crate::deploy::brokers::brokers_of;
-use crate::deploy::rendered::{entries, named, of_kind, overlay, overlay_in};
+use crate::deploy::rendered::{entries, named, of_kind, overlay_in};
 
 fn own() -> Option<Vec<Value>> {
     overlay_in("tests/system/deploy/own")
@@ -31,19 +31,6 @@ fn overlay_of_user_sets_image_and_configuration() {
     let map = named(&objects, "ConfigMap", container["envFrom"][0]["configMapRef"]["name"].as_str().unwrap());
     assert_eq!(map["data"]["KETCD_LOG_RETENTION_HOURS"], "48");
     assert!(map["data"]["KETCD_LISTENERS"].as_str().unwrap().contains("EXTERNAL"));
-}
-
-#[test]
-fn keep_data_leaves_out_what_deleting_the_overlay_must_not_delete() {
-    let Some(own) = own() else { return };
-    let Some(backup) = overlay("backup-keep-data") else { return };
-    assert!(of_kind(&own, "Namespace").is_empty() && of_kind(&backup, "PersistentVolumeClaim").is_empty());
-}
-
-#[test]
-fn released_overlay_still_lists_the_claim_that_pruning_would_delete() {
-    let Some(objects) = overlay("backup") else { return };
-    assert_eq!(of_kind(&objects, "PersistentVolumeClaim")[0]["metadata"]["name"], "ketcd-backups");
 }
 
 #[test]

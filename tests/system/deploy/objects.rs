@@ -1,5 +1,7 @@
 //! The objects are consistent: each name and label that one object refers to exists in another.
 
+use std::path::Path;
+
 use serde_json::Value;
 
 use crate::deploy::rendered::{OVERLAYS, entries, of_kind, overlay};
@@ -83,5 +85,32 @@ fn each_probe_uses_a_port_of_its_container() {
                 }
             }
         }
+    }
+}
+
+/// `kubectl delete -k` deletes each object that an overlay lists.
+#[test]
+fn no_overlay_lists_an_object_that_holds_data() {
+    for folder in std::fs::read_dir("deploy/kubernetes/overlays").unwrap() {
+        let name = folder.unwrap().file_name().into_string().unwrap();
+        let Some(objects) = overlay(&name) else { return };
+        for kind in ["Namespace", "PersistentVolumeClaim", "PersistentVolume"] {
+            assert!(of_kind(&objects, kind).is_empty(), "{name} lists a {kind}");
+        }
+        for set in of_kind(&objects, "StatefulSet") {
+            assert_eq!(
+                set["spec"]["persistentVolumeClaimRetentionPolicy"]["whenDeleted"], "Retain",
+                "{name}"
+            );
+        }
+    }
+}
+
+/// These folders listed a namespace or a claim in 0.7.0. If one came back without that object, an unchanged
+/// `kubectl apply --prune` would delete it.
+#[test]
+fn names_that_once_listed_data_stay_unused() {
+    for folder in ["overlays/production", "overlays/backup", "components/backup"] {
+        assert!(!Path::new("deploy/kubernetes").join(folder).exists(), "{folder}");
     }
 }

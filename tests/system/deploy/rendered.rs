@@ -9,16 +9,16 @@ use serde_json::Value;
 
 pub const CHART: &str = "deploy/helm/ketcd";
 
-/// The overlays. The chart has an example of the same name for each.
+/// The overlays. The chart has an [`example`] for each.
 pub const OVERLAYS: [&str; 10] = [
     "dev",
     "cluster",
-    "production",
+    "production-brokers",
     "external-gateway",
     "external-nodeport",
     "external-loadbalancer",
     "monitoring",
-    "backup",
+    "backup-keep-data",
     "resources",
     "tiered",
 ];
@@ -73,7 +73,12 @@ pub fn notes(values: &Path) -> Option<String> {
 
 /// The values that give the objects of an overlay.
 pub fn example(overlay: &str) -> PathBuf {
-    format!("{CHART}/examples/{overlay}.yaml").into()
+    let name = match overlay {
+        "production-brokers" => "production",
+        "backup-keep-data" => "backup",
+        other => other,
+    };
+    format!("{CHART}/examples/{name}.yaml").into()
 }
 
 fn render(arguments: &[&str]) -> Option<Result<Vec<Value>, String>> {

@@ -420,7 +420,7 @@ fn notes_warn_of_values_without_effect() {
 fn notes_of_the_examples_name_a_missing_login_for_etcd_and_no_value_without_effect() {
     for name in OVERLAYS {
         let Some(notes) = notes(&example(name)) else { return };
-        let has_members = !["dev", "production"].contains(&name);
+        let has_members = !["dev", "production-brokers"].contains(&name);
         assert_eq!(notes.contains("without the Secret ketcd-etcd-login"), has_members, "{name}: {notes}");
         assert!(!notes.contains("has no effect"), "{name}: {notes}");
     }

@@ -8,7 +8,7 @@ resources:
   - restore.yaml
 patches:
   - path: statefulset.yaml
-  # The job of the component `backup`, if that is listed before this one.
+  # The job of the component `backup-jobs`, if that is listed before this one.
   - target: {kind: CronJob, name: ketcd-restore}
     patch: |-
       - {op: add, path: /spec/jobTemplate/spec/template/spec/containers/0/args/-, value: --take-over}

@@ -1,8 +1,8 @@
 # The cluster, with backups of its metadata. Their claim outlives `kubectl delete -k`, because it is not part of this overlay. Before:
-#   kubectl create -f deploy/kubernetes/components/backup/claim.yaml
+#   kubectl create -f deploy/kubernetes/once/backup-claim.yaml
 apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 resources:
-  - ../backup
+  - ../cluster
 components:
-  - ../../components/keep-data
+  - ../../components/backup-jobs

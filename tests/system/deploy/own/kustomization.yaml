@@ -3,14 +3,13 @@ apiVersion: kustomize.config.k8s.io/v1beta1
 kind: Kustomization
 namespace: kafka
 resources:
-  - ../../../../deploy/kubernetes/overlays/production
+  - ../../../../deploy/kubernetes/overlays/production-brokers
 components:
   - ../../../../deploy/kubernetes/components/nodeport
   - ../../../../deploy/kubernetes/components/monitoring
   - ../../../../deploy/kubernetes/components/security
   # TLS for Prometheus and the web UI.
   - ../../../../deploy/kubernetes/components/admin-tls
-  - ../../../../deploy/kubernetes/components/keep-data
 images:
   - name: ketcd
     newName: registry.example.com/ketcd

@@ -1,5 +1,5 @@
 # Three brokers in three zones, with TLS, authentication and ACLs, and with an etcd that you run already, over TLS. Before:
-#   kubectl create namespace ketcd
+#   kubectl create -f deploy/kubernetes/once/namespace.yaml
 #   kubectl -n ketcd create secret generic ketcd-etcd-tls --from-file=ca.crt --from-file=tls.crt --from-file=tls.key
 #   the secrets ketcd-tls and ketcd-users: see docs/kubernetes.md#create-the-secrets
 # Then set the addresses of your etcd below. It must not be the one of the Kubernetes control plane.
@@ -8,7 +8,6 @@ kind: Kustomization
 namespace: ketcd
 resources:
   - ../../base
-  - namespace.yaml
   - network-policy.yaml
 components:
   - ../../components/security

@@ -1,3 +1,5 @@
+# The claim of the component `backup-jobs`. Create it with `kubectl create -f`. No overlay lists it, because `kubectl delete -k` would then
+# delete the backups.
 apiVersion: v1
 kind: PersistentVolumeClaim
 metadata:

@@ -1,3 +1,5 @@
+# The namespace of the overlay `production-brokers`. Create it with `kubectl create -f`. No overlay lists it, because `kubectl delete -k`
+# would then delete it with all its claims.
 apiVersion: v1
 kind: Namespace
 metadata:
