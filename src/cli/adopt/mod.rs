@@ -49,10 +49,11 @@ use super::prelude::*;
 #[command(after_help = "\
 Examples:
   ketcd adopt --check --kafka-config server.properties -c ketcd.toml   # while Kafka runs
-  ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster           # only prints the plan
+  # Three brokers on this machine; without --yes, this only prints the plan:
+  ketcd adopt kafka-1 kafka-2 kafka-3 --data ./ketcd-cluster --kafka-config server.properties
   # A broker with two disks:
-  ketcd adopt /disk-1/kafka /disk-2/kafka --data /disk-1/ketcd,/disk-2/ketcd --yes
-  # One of several machines, with a check of the settings:
+  ketcd adopt /a/kafka /b/kafka --data /a/ketcd,/b/ketcd --kafka-config server.properties --yes
+  # One of several machines, with ketcd's settings:
   ketcd adopt /srv/kafka --data /srv/ketcd --part --kafka-config server.properties -c ketcd.toml
 
 Stop all brokers first. Name the directories in log.dirs and metadata.log.dir of every broker that you want \
@@ -76,14 +77,22 @@ pub struct AdoptArgs {
     yes: bool,
     /// While Kafka still runs, check all that the adoption and a broker's start will check; DIR is optional
     /// [default: the directories in --kafka-config]
-    #[arg(long, requires = "kafka_config", conflicts_with_all = ["yes", "join", "remove_old"])]
+    #[arg(
+        long,
+        requires = "kafka_config",
+        conflicts_with_all = ["yes", "join", "remove_old", "kafka_default_retention"]
+    )]
     check: bool,
     /// Adopt only this machine's broker, and describe its logs in the file ketcd-part
     #[arg(long)]
     part: bool,
     /// Like --part, but report the broker's logs to the etcd in ketcd's settings, and wait until --join --yes
     /// confirms the plan; DIR may also be the parent of Kafka's log directory
-    #[arg(long, requires = "kafka_config", conflicts_with_all = ["yes", "cluster"])]
+    #[arg(
+        long,
+        requires = "kafka_config",
+        conflicts_with_all = ["yes", "cluster", "kafka_default_retention"]
+    )]
     wait: bool,
     /// Print the plan for all brokers that wait because of --wait; with --yes, confirm it
     #[arg(long, conflicts_with_all = ["directories", "data", "part", "wait", "cluster", "kafka_config"])]

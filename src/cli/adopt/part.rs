@@ -160,7 +160,11 @@ pub async fn join_files(args: &AdoptArgs) -> Outcome {
     };
     let parts: Vec<Part> = args.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
     let joined = Joined::of(&parts, args.dead_brokers())?;
-    args.settings.read()?.compare(&joined.metadata.image())?;
+    // The settings of each broker were compared when its part was written.
+    let settings = args.settings.read()?;
+    if settings.knows_retention() {
+        settings.compare(&joined.metadata.image())?;
+    }
     joined.summary.print(&args.data, args.output)?;
     if !args.is_confirmed() {
         return Ok(());

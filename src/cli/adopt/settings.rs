@@ -30,6 +30,9 @@ pub struct SettingsArgs {
     /// logins
     #[arg(long, value_name = "FILE")]
     pub kafka_config: Option<PathBuf>,
+    /// In the place of --kafka-config: Kafka has run with its default retention of 7 days
+    #[arg(long, conflicts_with = "kafka_config")]
+    kafka_default_retention: bool,
     /// The settings that ketcd will run with, as for `ketcd broker`; its variables count too
     #[arg(short, long, value_name = "FILE", env = "KETCD_CONFIG")]
     config: Option<PathBuf>,
@@ -45,7 +48,11 @@ impl SettingsArgs {
 
     pub fn read(&self) -> Outcome<BothSettings> {
         let kafka = self.kafka_config.as_deref().map(read_of_kafka).transpose()?;
-        Ok(BothSettings { kafka, ketcd: self.of_ketcd() })
+        Ok(BothSettings {
+            kafka,
+            had_default_retention: self.kafka_default_retention,
+            ketcd: self.of_ketcd(),
+        })
     }
 }
 
@@ -53,6 +60,8 @@ impl SettingsArgs {
 pub struct BothSettings {
     /// It is `None` without `--kafka-config`.
     kafka: Option<KafkaSettings>,
+    /// Whether the user has said so in the place of Kafka's file.
+    had_default_retention: bool,
     pub ketcd: LoadOptions,
 }
 
@@ -75,7 +84,12 @@ impl BothSettings {
             has_rack: false,
             left_out: Vec::new(),
         };
-        Self { kafka: Some(kafka), ketcd: options.clone() }
+        Self { kafka: Some(kafka), had_default_retention: false, ketcd: options.clone() }
+    }
+
+    /// Whether the user has said how long Kafka has kept its records.
+    pub const fn knows_retention(&self) -> bool {
+        self.kafka.is_some() || self.had_default_retention
     }
 
     pub fn kafka_has_kraft(&self) -> bool {
@@ -101,17 +115,21 @@ impl BothSettings {
         sets_log_dirs(&config::inspect(&self.ketcd).0)
     }
 
-    /// Fails if ketcd's settings would keep fewer records than Kafka's, or protect them less. Otherwise
+    /// Fails if ketcd's settings might keep fewer records than Kafka's, or would protect them less. Otherwise
     /// returns what will differ for the cluster whose metadata is `image`.
     pub fn compare(&self, image: &ClusterImage) -> Outcome<Vec<Difference>> {
         let (new, problems) = config::inspect(&self.ketcd);
+        refuse_any(problems, |problem| problem.severity == Severity::Error)?;
         let mut differences = match &self.kafka {
             Some(kafka) => {
-                refuse_any(problems, |problem| problem.severity == Severity::Error)?;
-                kafka.check_no_regression(&new, image).map_err(|error| error.at(&kafka.place))?;
+                check_no_regression(&kafka.values, &new, image).map_err(|error| error.at(&kafka.place))?;
                 kafka.changes(&new, image)
             }
-            None => vec![unchecked()],
+            None if self.had_default_retention => {
+                check_no_regression(&Settings::default(), &new, image)?;
+                vec![unchecked()]
+            }
+            None => return Err(unknown_retention()),
         };
 
         differences.extend(dynamic::overrides(image, &new));
@@ -120,18 +138,18 @@ impl BothSettings {
     }
 }
 
-impl KafkaSettings {
-    fn check_no_regression(&self, new: &Settings, image: &ClusterImage) -> Outcome {
-        if self.values.boolean(TIERED) {
-            return Err(tiered());
-        }
-
-        // The dynamic defaults for all brokers come over, so they apply to both sides.
-        let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
-        let regressions = compare::regressions(&self.values, new, &Dynamic { broker: None, cluster });
-        if regressions.is_empty() { Ok(()) } else { Err(refusal(regressions)) }
+fn check_no_regression(old: &Settings, new: &Settings, image: &ClusterImage) -> Outcome {
+    if old.boolean(TIERED) {
+        return Err(tiered());
     }
 
+    // The dynamic defaults for all brokers come over, so they apply to both sides.
+    let cluster = image.configs.get(&ConfigEntity::ClusterDefault).map(AsRef::as_ref);
+    let regressions = compare::regressions(old, new, &Dynamic { broker: None, cluster });
+    if regressions.is_empty() { Ok(()) } else { Err(refusal(regressions)) }
+}
+
+impl KafkaSettings {
     /// Lists the settings that will change. A value that dynamic settings override changes nothing.
     fn changes(&self, new: &Settings, image: &ClusterImage) -> Vec<Difference> {
         let mut changes: Vec<(&str, String)> = compare::changes(&self.values, new)
@@ -176,11 +194,19 @@ fn tiered() -> Error {
     .help(format!("if you need no such topic, remove {TIERED} from this file"))
 }
 
+fn unknown_retention() -> Error {
+    Error::failure(
+        "Kafka's directories do not show its retention, so ketcd might delete records that Kafka has kept",
+    )
+    .help("add --kafka-config server.properties, and ketcd's settings with --config FILE or --set")
+    .help("or, if Kafka had the default retention and cleanup policy, add --kafka-default-retention")
+}
+
 fn unchecked() -> Difference {
     Difference {
-        what: "retention, ACL and login settings of server.properties".to_owned(),
-        why: "not checked, and by default ketcd deletes records after 7 days: add --kafka-config \
-             server.properties, and ketcd's settings with --config FILE or --set"
+        what: "ACL and login settings of server.properties".to_owned(),
+        why: "not checked, and by default ketcd enforces neither: use --kafka-config server.properties, and \
+             give ketcd's settings with --config FILE or --set"
             .to_owned(),
     }
 }

@@ -13,6 +13,8 @@ use crate::clients::family::{missing_kafka_or_python, python};
 use crate::clients::kafka_tools::Tools;
 use crate::clients::share::{SHARE_GROUPS, has_row};
 
+const DEFAULT_RETENTION: &str = "--kafka-default-retention";
+
 /// Both systems keep access rules, and clients do not log in.
 const SETTINGS: [&str; 22] = [
     "--set",
@@ -72,7 +74,7 @@ fn ketcd_does(arguments: &[&str], paths: &[&Path]) {
 
 /// Runs an adoption that must be refused with `why`. Nothing may be written.
 fn is_refused(directories: &[&Path], new: &Path, why: &str) {
-    let done = ketcd(&["adopt", "--yes", "--data"], &[&[new], directories].concat());
+    let done = ketcd(&["adopt", "--yes", DEFAULT_RETENTION, "--data"], &[&[new], directories].concat());
     let errors = String::from_utf8_lossy(&done.stderr);
     assert!(done.status.code() == Some(1) && errors.contains(why), "{why:?} is not in: {errors}");
     assert!(!new.exists() || std::fs::read_dir(new).unwrap().next().is_none(), "{why}: files were written");
@@ -204,7 +206,7 @@ fn moves_to_ketcd_and_back(brokers: usize, log_dirs: &[&str]) {
     kafka.kill();
     let killed = directory();
     ketcd_does(
-        &["adopt", "--yes", "--verify", "--data"],
+        &["adopt", "--yes", DEFAULT_RETENTION, "--verify", "--data"],
         &[&[killed.path()], &kafka.log_dirs()[..]].concat(),
     );
     let adopted = start_ketcd(killed);
@@ -219,7 +221,10 @@ fn moves_to_ketcd_and_back(brokers: usize, log_dirs: &[&str]) {
     if brokers == 1 {
         damaged_copies_are_refused(&kafka.log_dirs[0]);
     }
-    ketcd_does(&["adopt", "--yes", "--data"], &[&[new.path()], &kafka.log_dirs()[..]].concat());
+    ketcd_does(
+        &["adopt", "--yes", DEFAULT_RETENTION, "--data"],
+        &[&[new.path()], &kafka.log_dirs()[..]].concat(),
+    );
     let mut adopted = start_ketcd(new);
     assert_same(&before, &moving("state", &adopted, &[]), "after a clean stop");
     let read = moving("continue", &adopted, &[]);
@@ -311,7 +316,7 @@ fn kafka_3_3_without_directory_ids_is_adopted() {
     kafka.stop();
 
     let new = directory();
-    ketcd_does(&["adopt", "--yes", "--data"], &[new.path(), &kafka.data().join("log")]);
+    ketcd_does(&["adopt", "--yes", DEFAULT_RETENTION, "--data"], &[new.path(), &kafka.data().join("log")]);
     let adopted = Broker::dev(new.path(), &[]).started();
     assert_eq!(adopted.run(&["topic", "consume", "t", "--from", "start", "--exit-at-end"]).ok(), "a\nb\n");
 }

@@ -9,6 +9,7 @@ mod old_formats;
 mod once_on_zookeeper;
 mod passing_check;
 mod refusals;
+mod retention;
 mod run_time_settings;
 mod several_disks;
 mod zookeeper;
