@@ -79,4 +79,5 @@ USER 65532:65532
 VOLUME /data
 EXPOSE 9092 9192
 ENTRYPOINT ["/usr/bin/ketcd"]
-CMD ["dev", "--data", "/data", "--set", "listeners=PLAINTEXT://0.0.0.0:9092", "--set", "advertised.listeners=PLAINTEXT://localhost:9092"]
+# Unless a variable or the file in KETCD_CONFIG names a listener, --image opens port 9092 and advertises it as localhost:9092.
+CMD ["dev", "--data", "/data", "--image"]

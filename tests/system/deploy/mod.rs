@@ -7,6 +7,7 @@ mod chart;
 mod compose;
 mod container;
 mod custom_overlay;
+mod default_command;
 mod kafka;
 mod mirror;
 mod monitoring;

@@ -2,6 +2,7 @@
 //!
 //! Read first: [`single`] or [`nodes`] (what is started), then [`supervisor`] (until when it runs).
 
+mod container;
 mod nodes;
 mod ready;
 mod security;
@@ -80,6 +81,9 @@ pub struct DevArgs {
     /// Stop when stdin is closed, which also happens if the program that holds it is killed
     #[arg(long, conflicts_with = "command")]
     pub exit_with_stdin: bool,
+    /// Serve clients outside of the container, and read the file in KETCD_CONFIG, as the image `ketcd` does
+    #[arg(long, hide = true, conflicts_with_all = ["nodes", "tls", "sasl"])]
+    pub image: bool,
     /// A command to run while the broker serves, such as your tests. It finds the broker in
     /// KAFKA_BOOTSTRAP_SERVERS and KETCD_BROKERS, and ketcd exits with its code. With a command, --port 0 and
     /// --ephemeral are the defaults
@@ -102,6 +106,9 @@ impl DevArgs {
     fn load_options(&self) -> LoadOptions {
         let mut options = load_options(Mode::Dev, None, self.set.clone());
         options.env.retain(|name, _| !self.ignores_variable(name));
+        if self.image {
+            options.file = container::file(&options);
+        }
         options
     }
 

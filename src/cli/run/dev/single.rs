@@ -11,7 +11,7 @@ use ketcd_security::sasl::listener::SecurityProtocol;
 use super::ready::{Ready, ReadyBroker};
 use super::security::DevSecurity;
 use super::supervisor::Supervisor;
-use super::{ADMIN_PORT_OFFSET, DEV_PORT, DevArgs, ETCD_PORT_OFFSET, store};
+use super::{ADMIN_PORT_OFFSET, DEV_PORT, DevArgs, ETCD_PORT_OFFSET, container, store};
 use crate::prelude::*;
 use crate::run::{WebUi, closed_web_ui, load, shut_down, start};
 
@@ -26,6 +26,9 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi, supervisor: &mut Supervisor) 
     options.flags = dev_flags(args.port, protocol, args.data.as_deref(), args.ephemeral)?;
     if let Some(security) = &security {
         security.prepare(&mut options)?;
+    }
+    if args.image {
+        container::choose_listener(&mut options, args.port.unwrap_or(DEV_PORT));
     }
 
     let (config, log) = load(&options, args.own_log_level())?;
