@@ -213,6 +213,26 @@ fn broker_whose_volume_has_an_embedded_store_keeps_it_and_warns_in_health() {
 }
 
 #[test]
+fn new_topic_gets_one_replica_as_in_kafka_unless_a_variable_or_a_file_asks_for_more() {
+    let Some(mut services) = start(ONE_VOTER) else { return };
+    services.ok("up 1 controller; up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092");
+    let gets = |topic: &str, replicas: u8| {
+        let tool = format!("kafka-topics --bootstrap-server kafka2:9092 --topic {topic}");
+        format!("healthy 2 && {tool} --create && {tool} --describe | grep 'ReplicationFactor: {replicas}'")
+    };
+    services.ok(&gets("default", 1));
+
+    for (topic, setting) in [
+        ("variable", "export KAFKA_DEFAULT_REPLICATION_FACTOR=2"),
+        ("file", "unset KAFKA_DEFAULT_REPLICATION_FACTOR; export KETCD_CONFIG=/file"),
+    ] {
+        services.ok(&format!("stop 2 && stop 3 && echo default.replication.factor=2 >/file; {setting}"));
+        services.ok("up 2 broker; up 3 broker; cub kafka-ready 2 120 -b kafka2:9092");
+        services.ok(&gets(topic, 2));
+    }
+}
+
+#[test]
 fn server_starts_with_overrides_and_health_checks_need_no_advertised_address() {
     let Some(mut services) =
         start("KAFKA_NUM_PARTITIONS=2 KAFKA_ADVERTISED_LISTENERS=PLAINTEXT://localhost:1")

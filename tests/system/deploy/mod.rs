@@ -17,3 +17,4 @@ mod schema;
 mod testcontainers;
 mod values;
 mod version;
+mod zookeeper;

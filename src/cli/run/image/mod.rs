@@ -18,7 +18,7 @@ use std::time::Duration;
 use ketcd_base::info;
 use ketcd_base::sys::files::read::exists;
 use ketcd_client::reports::ProblemKind;
-use ketcd_config::{self as config, Config, Entry, LoadOptions, Settings};
+use ketcd_config::{self as config, Config, Entry, LoadOptions, Problem, Settings};
 use ketcd_embedded_etcd as embedded_etcd;
 use ketcd_node::Node;
 
@@ -34,6 +34,7 @@ use crate::signals::StopSignals;
 const ETCD_FOLDER: &str = "etcd";
 const FLAG: &str = "--kafka-image";
 const ENDPOINTS_VARIABLE: &str = "KETCD_ETCD_ENDPOINTS";
+const REPLICATION_FACTOR: &str = "default.replication.factor";
 /// How often a container says that it waits for etcd.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
@@ -43,6 +44,7 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     let mut signals = StopSignals::new()?;
     options.env.retain(|name, value| name != ENDPOINTS_VARIABLE || !value.is_empty());
     bitnami::add_defaults(&mut options, &exists)?;
+    keep_kafkas_replication_factor(&mut options);
 
     let request = Request::of(&options.env)?;
     let directories = LogDirectories::of(&config::inspect(&options).0);
@@ -55,7 +57,7 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
         use_folders(&mut options, &directories);
     }
 
-    let container = inspect(&options, state)?;
+    let container = inspect(&options, checked_settings(&options)?, state);
     let plan = container.plan()?;
     if container.takes_admin_port() {
         options.flags.push(Entry::of_flag(FLAG, "admin.listen", "127.0.0.1:0".to_owned()));
@@ -99,17 +101,39 @@ pub async fn start(mut options: LoadOptions, args: &BrokerArgs, web_ui: WebUi) -
     }
 }
 
+/// Returns an error if these settings name no etcd, and the image would refuse them on a new volume because
+/// the broker would not join the others.
+pub fn separation_problem(options: &LoadOptions) -> Option<Problem> {
+    let (settings, _) = config::inspect(options);
+    if settings.is_set_by_user("etcd.endpoints") {
+        return None;
+    }
+
+    let container = Container { has_embedded_store: false, ..inspect(options, settings, State::Empty) };
+    let refusal = container.separation()?.refusal();
+    let mut problem = Problem::error("the image ketcd:kafka would not start on a new volume");
+    problem.details.push(refusal.cause);
+    problem.help = refusal.remedies;
+    Some(problem)
+}
+
+/// Files for Kafka's images expect that a topic gets one replica, unless they set another number.
+fn keep_kafkas_replication_factor(options: &mut LoadOptions) {
+    if !config::inspect(options).0.is_set_by_user(REPLICATION_FACTOR) {
+        options.flags.push(Entry::of_flag(FLAG, REPLICATION_FACTOR, "1".to_owned()));
+    }
+}
+
 /// Changes the settings so that the broker serves ketcd's folders in Kafka's log directories.
 fn use_folders(options: &mut LoadOptions, directories: &LogDirectories) {
     options.flags.push(Entry::of_flag(FLAG, "log.dirs", directories.for_broker()));
     options.flags.extend(directories.cluster_id().map(|id| Entry::of_flag(FLAG, "cluster.id", id)));
 }
 
-fn inspect(options: &LoadOptions, volume: State) -> Outcome<Container> {
-    let settings = checked_settings(options)?;
+fn inspect(options: &LoadOptions, settings: Settings, volume: State) -> Container {
     let data = data_directory(&settings);
     let as_single = config::load(&with_endpoints(options.clone(), Some("embedded".to_owned())));
-    Ok(Container {
+    Container {
         settings,
         volume,
         host_name: config::sources::machine::host_name(&options.env, &options.read),
@@ -121,7 +145,7 @@ fn inspect(options: &LoadOptions, volume: State) -> Outcome<Container> {
         uses_zookeeper: as_single.is_ok_and(|config| {
             config.without_effect().values().flatten().any(|key| key == "zookeeper.connect")
         }),
-    })
+    }
 }
 
 fn data_directory(settings: &Settings) -> PathBuf {

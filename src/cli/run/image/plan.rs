@@ -9,13 +9,16 @@ use super::quorum::{Address, Quorum, Voter};
 
 const OWN_ETCD: &str = "give the brokers an etcd in KETCD_ETCD_ENDPOINTS, as deploy/compose.yaml does";
 const ALLOW_OPEN_ETCD: &str = "on a network that you trust, set KETCD_ETCD_INSECURE=true in all containers";
+const OPEN_ETCD: &str = "the settings ask for authentication, ACLs or a secure controller listener, but the \
+    etcd that replaces the controllers has no TLS";
+const STAY_ALONE: &str = "if this broker is meant to be alone, set KETCD_ETCD_ENDPOINTS=embedded";
 const VOTERS: &str = "controller.quorum.voters";
 
 #[derive(Debug, PartialEq, Eq)]
 pub enum Plan {
     /// A broker with the etcd that its settings name.
     AsConfigured,
-    /// A broker with the embedded etcd. It has a warning if its settings describe a larger cluster.
+    /// A broker with the embedded etcd. It has a warning if its volume keeps it out of a larger cluster.
     Single { warning: Option<Problem> },
     /// A member of the voters' etcd, a broker that uses that etcd, or both.
     Cluster { quorum: Quorum, member: Option<MemberPlan>, has_broker: bool },
@@ -27,17 +30,33 @@ pub struct MemberPlan {
     pub listener: Address,
 }
 
-impl Plan {
-    fn separate(cause: &str, repair: &str) -> Self {
-        let warning = Message {
-            fact: &format!("this broker is a cluster of its own: {cause}"),
-            consequence: "it shares no topics with the other brokers",
-            repair,
-        }
-        .of(ProblemKind::SeparateCluster, 1);
-        Self::Single { warning: Some(warning) }
+/// Why a broker would be a cluster of its own, although its settings describe several nodes.
+pub struct Separation {
+    cause: String,
+    /// How the brokers become one cluster.
+    repair: String,
+}
+
+impl Separation {
+    /// The error with which the broker refuses to start on a new volume.
+    pub fn refusal(&self) -> Error {
+        refusal(&format!("this broker would be a cluster of its own: {}", self.cause))
+            .help(format!("for one cluster, {}", self.repair))
+            .help("a broker that has already run alone needs a new volume to join the others")
+            .help(STAY_ALONE)
     }
 
+    fn warning(&self) -> Problem {
+        Message {
+            fact: &format!("this broker is a cluster of its own: {}", self.cause),
+            consequence: "it shares no topics with the other brokers",
+            repair: &format!("for one cluster, {}; {STAY_ALONE}", self.repair),
+        }
+        .of(ProblemKind::SeparateCluster, 1)
+    }
+}
+
+impl Plan {
     pub const fn has_broker(&self) -> bool {
         !matches!(self, Self::Cluster { has_broker: false, .. })
     }
@@ -71,30 +90,27 @@ impl Container {
         if self.volume.needs_adoption() {
             self.check_adoption()?;
         }
-        if self.has_endpoints_variable
-            || (self.settings.is_set_by_user("etcd.endpoints") && !self.has_embedded_store)
-        {
+        if self.names_its_etcd() {
             return Ok(Plan::AsConfigured);
         }
 
+        match self.separation() {
+            // The records on such a volume can be read only with the metadata beside them.
+            Some(separation) if self.has_embedded_store => {
+                return Ok(Plan::Single { warning: Some(separation.warning()) });
+            }
+            Some(separation) => return Err(separation.refusal()),
+            None => {}
+        }
+
         let voters = self.voters();
-        if voters.is_empty() {
-            return Ok(self.without_voters());
+        if voters.is_empty() || (voters.len() == 1 && self.has_both_roles()) {
+            return Ok(Plan::Single { warning: None });
         }
-        if let [only] = &*voters
-            && self.is_broker()
-            && self.is_controller()
-        {
-            return Ok(self.as_only_voter(only));
-        }
-        if self.has_embedded_store {
-            return Ok(Plan::separate(
-                "its volume has the metadata of a single broker",
-                "for one cluster, copy the records that you need, and start with new volumes",
-            ));
-        }
-        if self.is_secured() && !self.settings.boolean("etcd.insecure") {
-            return self.without_open_etcd(voters.len());
+        if self.needs_closed_etcd() {
+            return Err(refusal(OPEN_ETCD)
+                .help(ALLOW_OPEN_ETCD)
+                .help("or give the brokers an etcd with TLS in KETCD_ETCD_ENDPOINTS"));
         }
 
         let quorum = quorum_of(&voters, &self.settings)?;
@@ -102,11 +118,35 @@ impl Container {
         Ok(Plan::Cluster { quorum, member, has_broker: self.is_broker() })
     }
 
+    /// Finds the signs of other nodes that a broker without an etcd of its own choice would not join.
+    pub fn separation(&self) -> Option<Separation> {
+        match &*self.voters() {
+            [] => self.separation_without_voters(),
+            [only] if self.has_both_roles() => self.separation_from_voter(only),
+            _ if self.has_embedded_store => Some(Separation {
+                cause: "its volume has the metadata of a single broker".to_owned(),
+                repair: "copy the records that you need, and start with new volumes".to_owned(),
+            }),
+            [_] if self.is_broker() && self.needs_closed_etcd() => Some(Separation {
+                cause: OPEN_ETCD.to_owned(),
+                repair: format!("{OWN_ETCD}; or, {ALLOW_OPEN_ETCD}"),
+            }),
+            _ => None,
+        }
+    }
+
     /// Whether a listener has the default of the admin port, which a file for Kafka knows nothing of.
     pub fn takes_admin_port(&self) -> bool {
         let admin = self.settings.text("admin.listen").and_then(|text| Address::parse(&text).ok());
         !self.settings.is_set_by_user("admin.listen")
             && admin.is_some_and(|admin| self.addresses().any(|own| own.port == admin.port))
+    }
+
+    /// Whether the user's `etcd.endpoints` applies. Only the variable can lead a broker away from the
+    /// embedded etcd on its volume.
+    fn names_its_etcd(&self) -> bool {
+        let fits_volume = !self.has_embedded_store || self.settings.list("etcd.endpoints") == ["embedded"];
+        self.has_endpoints_variable || (self.settings.is_set_by_user("etcd.endpoints") && fits_volume)
     }
 
     /// The image adopts only a broker that is a whole cluster, into its embedded etcd.
@@ -130,44 +170,37 @@ impl Container {
 
     /// The settings for ZooKeeper do not list the other brokers, so there are only signs of them. An adoption
     /// reads ZooKeeper, and refuses if other brokers have replicas.
-    fn without_voters(&self) -> Plan {
-        let factors = ["default.replication.factor", "offsets.topic.replication.factor"];
-        let wants_replicas =
-            factors.iter().any(|key| self.settings.is_set_by_user(key) && self.settings.integer(key) > 1);
-        if self.uses_zookeeper && !self.volume.uses_folders() && (self.id() > Some(1) || wants_replicas) {
-            return Plan::separate(
-                "ZooKeeper is not used",
-                &format!("for several brokers, name them in {VOTERS}, or {OWN_ETCD}"),
-            );
+    fn separation_without_voters(&self) -> Option<Separation> {
+        if !self.uses_zookeeper || self.volume.uses_folders() {
+            return None;
         }
-        Plan::Single { warning: None }
+
+        let wants_replicas = |key: &&str| self.settings.is_set_by_user(key) && self.settings.integer(key) > 1;
+        let factors = ["default.replication.factor", "offsets.topic.replication.factor"];
+        let sign = match factors.into_iter().find(wants_replicas) {
+            Some(key) => format!("{key}={}", self.settings.integer(key)),
+            None => format!("the id {}", self.id().filter(|id| *id > 1)?),
+        };
+        Some(Separation {
+            cause: format!("{sign} suggests other brokers, but ketcd does not use ZooKeeper to find them"),
+            repair: format!(
+                "name all brokers as ID@HOST:9093 in KAFKA_CONTROLLER_QUORUM_VOTERS, or {OWN_ETCD}"
+            ),
+        })
     }
 
-    fn as_only_voter(&self, voter: &str) -> Plan {
+    fn separation_from_voter(&self, voter: &str) -> Option<Separation> {
         let names_another =
             Voter::parse(voter).is_ok_and(|voter| !self.is(&voter) && !voter.address.is_local());
-        if names_another && self.id() > Some(1) {
-            return Plan::separate(
-                &format!("it does not join the voter {voter}"),
-                &format!("name all controllers in {VOTERS}"),
-            );
-        }
-        Plan::Single { warning: None }
+        (names_another && self.id() > Some(1)).then(|| Separation {
+            cause: format!("it does not join the voter {voter}"),
+            repair: format!("name all controllers in {VOTERS}"),
+        })
     }
 
     /// Any client that reaches an open etcd can create users and ACLs (rule X15).
-    fn without_open_etcd(&self, voters: usize) -> Outcome<Plan> {
-        let why = "the settings ask for authentication, ACLs or a secure controller listener, but the etcd \
-            that replaces the controllers has no TLS";
-        if voters == 1 && self.is_broker() {
-            return Ok(Plan::separate(
-                why,
-                &format!("{ALLOW_OPEN_ETCD} and start with new volumes, or {OWN_ETCD}"),
-            ));
-        }
-        Err(refusal(why)
-            .help(ALLOW_OPEN_ETCD)
-            .help("or give the brokers an etcd with TLS in KETCD_ETCD_ENDPOINTS"))
+    fn needs_closed_etcd(&self) -> bool {
+        self.is_secured() && !self.settings.boolean("etcd.insecure")
     }
 
     fn member(&self, quorum: &Quorum) -> Outcome<MemberPlan> {
@@ -232,6 +265,10 @@ impl Container {
 
     fn is_controller(&self) -> bool {
         self.has_role("controller")
+    }
+
+    fn has_both_roles(&self) -> bool {
+        self.is_broker() && self.is_controller()
     }
 
     /// The default file of Kafka's image has both roles.

@@ -22,7 +22,8 @@ fn container(changes: &str) -> Container {
 
     let process =
         LoadOptions::from_process(Mode::Broker, Arc::new(|_| Err(std::io::ErrorKind::NotFound.into())));
-    super::inspect(&LoadOptions { env, ..process }, State::Empty).unwrap()
+    let options = LoadOptions { env, ..process };
+    super::inspect(&options, super::checked_settings(&options).unwrap(), State::Empty)
 }
 
 fn runs(container: &Container) -> String {
@@ -64,25 +65,39 @@ fn roles_and_voters_decide_what_runs() {
 }
 
 #[test]
-fn cluster_that_cannot_be_mapped_is_refused_or_warned_of() {
-    for (changes, outcome, cause) in [
-        (SASL, "refused", "has no TLS"),
-        ("LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "refused", "has no TLS"),
-        ("NODE_ID=4", "refused", "one of the voters"),
-        (
-            "CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,c:9093",
-            "refused",
-            "one of the voters",
-        ),
-        ("CONTROLLER_QUORUM_VOTERS=1@a:9093,2@localhost:9093", "refused", "cannot reach"),
-        ("CONTROLLER_QUORUM_VOTERS=1@a,2@b", "refused", "no port"),
-        ("LISTENERS=PLAINTEXT://:9393,CONTROLLER://:9093", "refused", "9393"),
-        (&format!("{SASL} PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@a:9093"), "warning", "has no TLS"),
-        ("CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093", "warning", "does not join"),
-        ("CONTROLLER_QUORUM_VOTERS= ZOOKEEPER_CONNECT=z:2181", "warning", "ZooKeeper"),
+fn cluster_that_cannot_be_mapped_is_refused() {
+    for (changes, cause) in [
+        (SASL, "has no TLS"),
+        ("LISTENER_SECURITY_PROTOCOL_MAP=PLAINTEXT:PLAINTEXT,CONTROLLER:SSL", "has no TLS"),
+        ("NODE_ID=4", "one of the voters"),
+        ("CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093,c:9093", "one of the voters"),
+        ("CONTROLLER_QUORUM_VOTERS=1@a:9093,2@localhost:9093", "cannot reach"),
+        ("CONTROLLER_QUORUM_VOTERS=1@a,2@b", "no port"),
+        ("LISTENERS=PLAINTEXT://:9393,CONTROLLER://:9093", "9393"),
     ] {
         let runs = runs(&container(changes));
-        assert!(runs.starts_with(outcome) && runs.contains(cause), "{changes}: {runs}");
+        assert!(runs.starts_with("refused") && runs.contains(cause), "{changes}: {runs}");
+    }
+}
+
+#[test]
+fn broker_that_would_not_join_the_others_starts_only_on_its_old_volume_or_if_it_is_meant_to_be_alone() {
+    let zookeeper = "CONTROLLER_QUORUM_VOTERS= ZOOKEEPER_CONNECT=z:2181";
+    for (changes, cause) in [
+        (format!("{SASL} PROCESS_ROLES=broker CONTROLLER_QUORUM_VOTERS=1@a:9093"), "has no TLS"),
+        ("CONTROLLER_QUORUM_VOTERS= CONTROLLER_QUORUM_BOOTSTRAP_SERVERS=a:9093".to_owned(), "does not join"),
+        (zookeeper.to_owned(), "the id 2"),
+        (format!("{zookeeper} NODE_ID=1 DEFAULT_REPLICATION_FACTOR=2"), "default.replication.factor=2"),
+    ] {
+        let on_new_volume = runs(&container(&changes));
+        assert!(on_new_volume.starts_with("refused") && on_new_volume.contains(cause), "{on_new_volume}");
+        let on_old_volume = runs(&Container { has_embedded_store: true, ..container(&changes) });
+        assert!(on_old_volume.starts_with("warning"), "{on_old_volume}");
+
+        for has_embedded_store in [false, true] {
+            let alone = container(&format!("{changes} ETCD_ENDPOINTS=embedded"));
+            assert_eq!(runs(&Container { has_embedded_store, ..alone }), "as configured", "{changes}");
+        }
     }
 }
 
