@@ -95,7 +95,7 @@ commands! {
         Doctor(doctor::DoctorArgs) => doctor::run,
         /// List, explain, check and show configuration keys
         #[command(subcommand)]
-        Config(config::ConfigCommand) => config::ConfigCommand::run,
+        Config(config::ConfigCommand) => run_config,
         /// Print, verify and repair segment files, without a broker
         #[command(subcommand)]
         Log(log::LogCommand) => log::LogCommand::run,
@@ -118,4 +118,8 @@ commands! {
         /// Print the version and build of this program
         Version(version::VersionArgs) => version::run,
     }
+}
+
+async fn run_config(command: config::ConfigCommand) -> Outcome {
+    command.run(run::image::separation_problem).await
 }

@@ -22,15 +22,18 @@ use ketcd_node::security::Security;
 pub use self::properties::read_properties;
 use super::prelude::*;
 
+/// Finds what the image `kafka` would refuse in these settings. The image is a higher layer.
+pub type CheckOfImage = fn(&LoadOptions) -> Option<Problem>;
+
 commands! {
     /// What to do with configuration.
-    ConfigCommand {
+    ConfigCommand(of_image: CheckOfImage) {
         /// List the configuration keys
         List(ListArgs) => list,
         /// Explain a key: type, default, current value, effect
         Explain(ExplainArgs) => explain,
         /// Check a configuration file and its certificates, and print all errors
-        Check(CheckArgs) => check,
+        Check(CheckArgs) => check [of_image],
         /// Show the values that a broker would use with this file and environment
         Show(ShowArgs) => show,
         /// Convert a server.properties file to TOML
@@ -343,7 +346,7 @@ fn closed_admin_port(keys: &config::BrokerConfig) -> Option<Problem> {
     })
 }
 
-async fn check(args: CheckArgs) -> Outcome {
+async fn check(args: CheckArgs, of_image: CheckOfImage) -> Outcome {
     let options = load_options(Mode::Broker, Some(args.file.clone()), Vec::new());
     let (problems, without_effect) = match config::load(&options) {
         Ok(config) => {
@@ -356,7 +359,10 @@ async fn check(args: CheckArgs) -> Outcome {
             problems.extend(security.err().map(|error| Problem::error(format!("{error:#}"))));
             (problems, config.without_effect())
         }
-        Err(errors) => (errors.problems, BTreeMap::new()),
+        Err(mut errors) => {
+            errors.problems.extend(of_image(&options));
+            (errors.problems, BTreeMap::new())
+        }
     };
     let valid = problems.iter().all(|problem| problem.severity != Severity::Error);
     let of = |severity: Severity| -> Vec<String> {

@@ -1,7 +1,7 @@
 //! `ketcd broker`, and the start and stop that [`dev`] shares with it.
 
 pub mod dev;
-mod image;
+pub mod image;
 mod unadopted;
 
 use std::io::IsTerminal as _;
