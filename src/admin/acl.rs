@@ -1,6 +1,7 @@
 //! The ACLs of a cluster.
 
 use ketcd_client::admin::acls::{self, Filter};
+use ketcd_security::authorizer::Acl;
 
 use crate::prelude::*;
 
@@ -16,18 +17,23 @@ pub struct AclRow {
     pub host: String,
 }
 
+impl From<Acl> for AclRow {
+    fn from((resource, entry): Acl) -> Self {
+        Self {
+            principal: entry.principal,
+            permission: word(&entry.permission),
+            operation: word(&entry.operation),
+            resource: word(&resource.kind),
+            name: resource.name,
+            pattern: word(&resource.pattern),
+            host: entry.host,
+        }
+    }
+}
+
 /// The ACLs that the filter selects.
 pub async fn rows(cluster: &mut Cluster, filter: &Filter<'_>) -> Outcome<Vec<AclRow>> {
-    let rows = acls::list(&mut cluster.first, filter).await?.into_iter().map(|(resource, entry)| AclRow {
-        principal: entry.principal,
-        permission: word(&entry.permission),
-        operation: word(&entry.operation),
-        resource: word(&resource.kind),
-        name: resource.name,
-        pattern: word(&resource.pattern),
-        host: entry.host,
-    });
-    Ok(rows.collect())
+    Ok(acls::list(&mut cluster.first, filter).await?.into_iter().map(AclRow::from).collect())
 }
 
 /// The serialized form in lower case with hyphens: `describe-configs`.

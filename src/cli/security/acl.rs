@@ -7,7 +7,7 @@ pub use ketcd_admin::acl::{AclRow, rows};
 use ketcd_client::admin::acls::{self, Filter};
 use ketcd_security::Principal;
 use ketcd_security::authorizer::{
-    ANY, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
+    ANY, Acl, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
 
 use crate::prelude::*;
@@ -94,9 +94,13 @@ pub struct AddArgs {
 
 /// Options of `ketcd acl list`.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Examples:\n  ketcd acl list\n  ketcd acl list --user alice\n  ketcd acl list --topic orders"
-)]
+#[command(after_help = "\
+Examples:
+  ketcd acl list
+  ketcd acl list --user alice
+  ketcd acl list --topic orders
+
+With a resource, the list also has the prefixes and wildcards that apply to it.")]
 pub struct ListArgs {
     /// Only the ACLs of this user
     #[arg(long, value_name = "USER", value_parser = user)]
@@ -109,16 +113,29 @@ pub struct ListArgs {
 
 /// Options of `ketcd acl delete`.
 #[derive(Debug, clap::Args)]
-#[command(
-    after_help = "Examples:\n  ketcd acl delete --user alice\n  ketcd acl delete --user alice --topic \
-        orders --yes"
-)]
+#[command(after_help = "\
+Examples:
+  ketcd acl delete --user alice --topic orders --operation write
+  ketcd acl delete --user alice --group billing- --prefixed --operation read --yes
+  ketcd acl delete --user alice
+
+With --operation, the command undoes the `ketcd acl add` that has the same options. Without it, the command \
+deletes all ACLs that match, also those that deny. It lists the ACLs before it asks.")]
 pub struct DeleteArgs {
     /// Delete the ACLs of this user
     #[arg(long, value_name = "USER", value_parser = user)]
     user: String,
     #[command(flatten)]
     resource: ResourceArgs,
+    /// Only the ACLs for which the name is a prefix (pattern type PREFIXED)
+    #[arg(long)]
+    prefixed: bool,
+    /// Only the ACLs that `ketcd acl add` creates with these operations and the same other options
+    #[arg(long, value_name = "OPERATION", value_delimiter = ',', value_parser = operation)]
+    operation: Vec<Operation>,
+    /// Only the ACLs that deny
+    #[arg(long)]
+    deny: bool,
     /// Only the ACLs with this host, as `ketcd acl list -o wide` shows it
     #[arg(long, value_name = "ADDRESS")]
     host: Option<String>,
@@ -127,6 +144,29 @@ pub struct DeleteArgs {
     yes: bool,
     #[command(flatten)]
     connect: ConnectArgs,
+}
+
+impl DeleteArgs {
+    /// Whether the command deletes this ACL of the user. With `--operation`, an option that is missing has
+    /// the value that it has for `ketcd acl add`. Without it, a missing option matches every value.
+    fn selects(&self, acl: &Acl) -> bool {
+        let (resource, entry) = acl;
+        let is_exact = !self.operation.is_empty();
+        let flag_matches = |is_given: bool, is_so: bool| is_given == is_so || !(is_given || is_exact);
+        let host = self.host.as_deref().or(is_exact.then_some(ANY));
+
+        self.resource.get().is_none_or(|(kind, name)| resource.kind == kind && resource.name == name)
+            && flag_matches(self.prefixed, resource.pattern == PatternType::Prefixed)
+            && flag_matches(self.deny, entry.permission == Permission::Deny)
+            && host.is_none_or(|host| entry.host == host)
+            && (!is_exact || self.operation.contains(&entry.operation))
+    }
+
+    /// Whether an ACL that stays still allows, or with `--deny` denies, an operation that is taken back.
+    fn is_outlived_by(&self, entry: &AclEntry) -> bool {
+        self.deny == (entry.permission == Permission::Deny)
+            && self.operation.iter().any(|operation| [*operation, Operation::All].contains(&entry.operation))
+    }
 }
 
 pub fn operation(text: &str) -> Result<Operation, String> {
@@ -160,26 +200,45 @@ async fn add(args: AddArgs) -> Outcome {
     output::line(format!("{} {operations} on {} {name} for {}", word(&permission), word(&kind), args.user))
 }
 
+/// The columns of [`cells`], before the one for the host.
+const HEADINGS: [&str; 6] = ["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"];
+
+fn cells(it: &AclRow) -> serde_json::Value {
+    json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host])
+}
+
 async fn list(args: ListArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
-    let filter =
-        Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal), host: None };
-    let table = Table::new(&["PRINCIPAL", "PERMISSION", "OPERATION", "RESOURCE", "NAME", "PATTERN"]);
-    args.common.output.list(
-        &rows(&mut cluster, &filter).await?,
-        table.wide(&["HOST"]).if_empty("no ACLs"),
-        |it| json!([it.principal, it.permission, it.operation, it.resource, it.name, it.pattern, it.host]),
-    )
+    let filter = Filter { resource: args.resource.get(), principal: args.user.as_deref().map(principal) };
+    let table = Table::new(&HEADINGS).wide(&["HOST"]).if_empty("no ACLs");
+    args.common.output.list(&rows(&mut cluster, &filter).await?, table, cells)
 }
 
 async fn delete(args: DeleteArgs) -> Outcome {
-    let resource = args.resource.get();
-    let of = resource.map_or_else(String::new, |(kind, name)| format!(" on {} {name}", word(&kind)));
-    let from = args.host.as_ref().map_or_else(String::new, |host| format!(" from {host}"));
-    let mut cluster =
-        connect_and_confirm(&args.connect, args.yes, &format!("delete the ACLs for {}{of}{from}", args.user))
-            .await?;
-    let filter = Filter { resource, principal: Some(principal(&args.user)), host: args.host };
-    let deleted = acls::delete_all(&mut cluster.first, &filter).await?;
+    let mut cluster = connect_to_delete(&args.connect).await?;
+    let filter = Filter { resource: args.resource.get(), principal: Some(principal(&args.user)) };
+    let listed = acls::list(&mut cluster.first, &filter).await?;
+    let (mut selected, mut others): (Vec<_>, Vec<_>) = listed.into_iter().partition(|acl| args.selects(acl));
+    // ORDER: denials go last, so that the user never has a permission that it had neither before nor after.
+    selected.sort_by_key(|(_, entry)| entry.permission == Permission::Deny);
+    others.retain(|(_, entry)| args.is_outlived_by(entry));
+
+    show("these ACLs stay, and also cover that operation:", &others);
+    show("to be deleted:", &selected);
+    let mut deleted = 0;
+    if !selected.is_empty() {
+        confirm(args.yes, &format!("delete {} of {}", count(selected.len(), "ACL"), args.user))?;
+        deleted = acls::delete_all(&mut cluster.first, &selected).await?;
+    }
     output::line(format!("deleted {}", count(deleted, "ACL")))
+}
+
+/// Prints ACLs on stderr below a title, unless there are none.
+fn show(title: &str, acls: &[Acl]) {
+    if acls.is_empty() {
+        return;
+    }
+    let table = Table::new(&HEADINGS).wide(&["HOST"]);
+    message!("{title}");
+    output::messages(&table.rows(acls, |acl| cells(&acl.clone().into())).render(Format::Wide));
 }

@@ -12,36 +12,24 @@ use crate::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest}
 
 /// The filter code that matches every value.
 const ANY: i8 = 1;
+/// `PatternType.MATCH`, which selects the patterns that apply to a name.
+const MATCH: i8 = 2;
 
-/// Selects the ACLs of a resource, a principal and a host; `None` matches all.
+/// Selects the ACLs of a resource and a principal; `None` matches all.
 #[derive(Debug, Clone, Default)]
 pub struct Filter<'a> {
+    /// Selects all ACLs that apply to this resource: those with its name, with a prefix of it, or with `*`.
     pub resource: Option<(ResourceType, &'a str)>,
     pub principal: Option<String>,
-    pub host: Option<String>,
-}
-
-impl Filter<'_> {
-    fn on_the_wire(&self) -> DeleteAclsFilter {
-        DeleteAclsFilter::default()
-            .with_resource_type_filter(self.resource.map_or(ANY, |(kind, _)| kind.code()))
-            .with_resource_name_filter(self.resource.map(|(_, name)| text(name)))
-            .with_pattern_type_filter(ANY)
-            .with_principal_filter(self.principal.as_deref().map(text))
-            .with_host_filter(self.host.as_deref().map(text))
-            .with_operation(ANY)
-            .with_permission_type(ANY)
-    }
 }
 
 pub async fn list(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<Vec<Acl>, AdminError> {
-    let filter = filter.on_the_wire();
     let request = DescribeAclsRequest::default()
-        .with_resource_type_filter(filter.resource_type_filter)
-        .with_resource_name_filter(filter.resource_name_filter)
-        .with_pattern_type_filter(ANY)
-        .with_principal_filter(filter.principal_filter)
-        .with_host_filter(filter.host_filter)
+        .with_resource_type_filter(filter.resource.map_or(ANY, |(kind, _)| kind.code()))
+        .with_resource_name_filter(filter.resource.map(|(_, name)| text(name)))
+        .with_pattern_type_filter(if filter.resource.is_some() { MATCH } else { ANY })
+        .with_principal_filter(filter.principal.as_deref().map(text))
+        .with_host_filter(None)
         .with_operation(ANY)
         .with_permission_type(ANY);
     let response = peer.call(&request).await?;
@@ -85,27 +73,26 @@ pub async fn create(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> 
 
 /// Deletes exactly this ACL.
 pub async fn delete(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> {
+    delete_all(peer, std::slice::from_ref(acl)).await.map(drop)
+}
+
+/// Returns the filter that selects only this ACL.
+fn exactly(acl: &Acl) -> DeleteAclsFilter {
     let (resource, entry) = acl;
-    let filter = Filter {
-        resource: Some((resource.kind, &resource.name)),
-        principal: Some(entry.principal.clone()),
-        host: Some(entry.host.clone()),
-    };
-    let filter = filter
-        .on_the_wire()
+    DeleteAclsFilter::default()
+        .with_resource_type_filter(resource.kind.code())
+        .with_resource_name_filter(Some(text(&resource.name)))
         .with_pattern_type_filter(resource.pattern.code())
+        .with_principal_filter(Some(text(&entry.principal)))
+        .with_host_filter(Some(text(&entry.host)))
         .with_operation(entry.operation.code())
-        .with_permission_type(entry.permission.code());
-    send_deletion(peer, filter).await.map(drop)
+        .with_permission_type(entry.permission.code())
 }
 
-/// Returns how many ACLs were deleted.
-pub async fn delete_all(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<usize, AdminError> {
-    send_deletion(peer, filter.on_the_wire()).await
-}
-
-async fn send_deletion(peer: &mut BrokerConn, filter: DeleteAclsFilter) -> Result<usize, AdminError> {
-    let response = peer.call(&DeleteAclsRequest::default().with_filters(vec![filter])).await?;
+/// Deletes exactly these ACLs with one request, and returns how many of them existed.
+pub async fn delete_all(peer: &mut BrokerConn, acls: &[Acl]) -> Result<usize, AdminError> {
+    let filters = acls.iter().map(exactly).collect();
+    let response = peer.call(&DeleteAclsRequest::default().with_filters(filters)).await?;
     let mut deleted = 0;
     for result in &response.filter_results {
         peer.check("the ACLs were not deleted", result.error_code, &result.error_message)?;

@@ -83,7 +83,7 @@ fn user_and_rule_that_were_made_anew_by_hand_are_not_pruned() {
         let hashes = users::list(&mut peer).await.unwrap().remove("alice").unwrap();
         users::delete(&mut peer, "alice", &hashes).await.unwrap();
         users::set_password(&mut peer, "alice", "other").await.unwrap();
-        let filter = acls::Filter { resource: None, principal: Some("User:alice".to_owned()), host: None };
+        let filter = acls::Filter { resource: None, principal: Some("User:alice".to_owned()) };
         let rule = acls::list(&mut peer, &filter).await.unwrap().remove(0);
         acls::delete(&mut peer, &rule).await.unwrap();
         acls::create(&mut peer, &rule).await.unwrap();
