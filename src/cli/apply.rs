@@ -3,6 +3,7 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
+use ketcd_admin::topic::retention;
 use ketcd_admin::topic::usage::UsageQuery;
 use ketcd_client::admin::AdminError;
 use ketcd_client::admin::configs::Resource;
@@ -50,7 +51,7 @@ pub struct ApplyArgs {
     /// Set the passwords of existing users without comparing them
     #[arg(long)]
     set_passwords: bool,
-    /// Do not ask before --prune deletes
+    /// Do not ask before --prune deletes, or before an omitted setting puts records at risk
     #[arg(short = 'y', long)]
     yes: bool,
     #[command(flatten)]
@@ -93,8 +94,10 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
         _ => None,
     };
     let mut plan = Plan::new(wanted, &present, pruned_for);
-    owners.iter().for_each(|owners| plan.keep_denials_of_others(&args.owner, owners));
+    owners.iter().for_each(|owners| plan.keep_what_others_list(&args.owner, owners));
     plan.notes.splice(..0, notes);
+    let omissions = retention::omissions(&mut cluster, &plan.settings()).await?;
+    plan.warnings.extend(omissions.iter().map(ToString::to_string));
     // Notes and warnings are printed first, so that the user can still decline.
     plan.notes.iter().for_each(|text| remark("note", text));
     plan.warnings.iter().for_each(|text| remark("warning", text));
@@ -105,6 +108,9 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
         changes::validate(&mut cluster.first, &mut plan, &present).await?;
         plan.changes.iter().for_each(show);
     } else {
+        if !omissions.is_empty() {
+            confirm_omissions(args.yes, omissions.len())?;
+        }
         if plan.changes.iter().any(|change| change.is_pruned) {
             confirm(args.yes, "delete these, and all records of the topics among them")?;
         }
@@ -120,6 +126,11 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     plan.notes.iter().skip(printed_notes).for_each(|text| remark("note", text));
     args.common.output.print(&plan, |_| Screen::default())?;
     summary(&plan, args.dry_run)
+}
+
+fn confirm_omissions(yes: bool, topics: usize) -> Outcome {
+    let what = format!("remove the omitted settings, which may delete records of {}", count(topics, "topic"));
+    confirm(yes, &what).map_err(|error| error.help("to keep a setting, write it into the files"))
 }
 
 async fn read_cluster(cluster: &mut Cluster, wanted: &Desired, args: &ApplyArgs) -> Outcome<Current> {

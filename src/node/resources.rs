@@ -1,6 +1,7 @@
 //! The controller applies the folder `resources.path` when its files differ from those that were applied
 //! last. What an operator has changed since stays until then, also under a new controller. Of the same files,
-//! only the changes that have failed are tried again. Nothing is pruned.
+//! only the changes that have failed are tried again. Nothing is pruned, and a topic is left alone if a
+//! setting that its file omits would put its records at risk.
 
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
@@ -9,14 +10,18 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
+use futures_util::future::LocalBoxFuture;
+use ketcd_admin::Outcome;
+use ketcd_admin::client::{Cluster, OwnBroker};
+use ketcd_admin::topic::retention::{self, Omission};
 use ketcd_base::types::task;
 use ketcd_base::{info, warn};
 use ketcd_broker::Broker;
 use ketcd_broker::admin::configs::entries;
 use ketcd_broker::auth::users;
-use ketcd_client::admin::AdminError;
 use ketcd_client::admin::configs::{self, Resource};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
+use ketcd_client::{BrokerConn, ClientError};
 use ketcd_handlers::dispatch::in_process;
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::image::ConfigEntity;
@@ -27,6 +32,7 @@ use ketcd_resources::current::{Current, Defaults};
 use ketcd_resources::files::Files;
 use ketcd_resources::owners::stored;
 use ketcd_resources::plan::{Change, Plan};
+use ketcd_security::client::ClientSecurity;
 use ketcd_security::sasl::scram::{Hash, ITERATIONS};
 use tokio_util::sync::CancellationToken;
 
@@ -220,7 +226,7 @@ fn report(folder: &Path, files: &Files, plan: &Plan, work: &Work) -> Result<(), 
     Ok(())
 }
 
-async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan, AdminError> {
+async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Outcome<Plan> {
     let mut peer = in_process::connect(broker, OWNER, TIMEOUT).await?;
     let wanted = &files.wanted;
     // What the files no longer list is found once, and needs the whole cluster.
@@ -231,8 +237,13 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan,
     compare_passwords(broker, files, &mut present);
     let owners = stored::read(&mut peer, OWNER, wanted, &present).await?;
     let mut plan = Plan::new(wanted, &present, None);
-    plan.keep_denials_of_others(OWNER, &owners);
+    plan.keep_what_others_list(OWNER, &owners);
     plan.changes.retain(|change| work.includes(change));
+    spare_records(broker, &mut plan).await?;
+    for setting in owners.omitted_settings(OWNER, wanted, &present) {
+        plan.warnings
+            .push(format!("{setting} stays although the files omit it: the controller never prunes"));
+    }
     stored::take_over_earlier_lists(&mut peer, &owners).await?;
     if is_first {
         stored::write(&mut peer, &owners.before(OWNER, wanted, &present, &plan, true)).await?;
@@ -240,6 +251,36 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Result<Plan,
     // The handlers log each change.
     apply_plan(&mut peer, &mut plan, &present, OWNER, Some(&owners), |_: &Change| {}).await;
     Ok(plan)
+}
+
+/// Leaves the topics alone about which `ketcd apply` would ask, because nobody can answer here.
+async fn spare_records(broker: &Arc<Broker>, plan: &mut Plan) -> Outcome {
+    let mut cluster = Cluster::of_broker(Box::new(InProcess(Arc::clone(broker))), TIMEOUT).await?;
+    let omissions = retention::omissions(&mut cluster, &plan.settings()).await?;
+    let reason = |omission: &Omission| {
+        let why =
+            format!("{omission}. The topic is left as it is until its file has the value that you want");
+        (omission.topic.clone(), why)
+    };
+    plan.leave_topics_alone(&omissions.iter().map(reason).collect());
+    Ok(())
+}
+
+/// The controller's broker, through which it reaches the partition leaders.
+struct InProcess(Arc<Broker>);
+
+impl OwnBroker for InProcess {
+    fn id(&self) -> i32 {
+        self.0.id().get()
+    }
+
+    fn security(&self) -> Arc<ClientSecurity> {
+        Arc::clone(&self.0.peers.security)
+    }
+
+    fn connect(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<BrokerConn, ClientError>> {
+        Box::pin(in_process::connect(&self.0, OWNER, timeout))
+    }
 }
 
 fn compare_passwords(broker: &Broker, files: &Files, present: &mut Current) {

@@ -63,7 +63,7 @@ pub async fn apply_plan(
         let errors_before = errors(changes);
         let ids = match &progress {
             Progress::GivenUp { why } => Err(why.clone()),
-            Progress::Sending => send(peer, changes, owner).await.map_err(|error| {
+            Progress::Sending => send(peer, changes, owners.map(|_| owner)).await.map_err(|error| {
                 progress = Progress::after(&error);
                 error.to_string()
             }),
@@ -212,7 +212,8 @@ async fn keep_newly_listed(
     changes: &mut [Change],
     owner: &str,
 ) -> Result<(), AdminError> {
-    for change in changes.iter_mut().filter(|change| change.is_pruned && change.error.is_none()) {
+    let removals = changes.iter_mut().filter(|change| change.is_pruned || change.removes_acl_or_quota());
+    for change in removals.filter(|change| change.error.is_none()) {
         let owners = stored::read_one(peer, &change.subject).await?;
         let other = owners.other_listing(&change.subject, owner);
         change.error = other.map(|other| format!("the files of owner {other} list it now"));
@@ -220,14 +221,17 @@ async fn keep_newly_listed(
     Ok(())
 }
 
-/// Sends the changes of one request. Returns the ids of new topics.
+/// Sends the changes of one request. Returns the ids of new topics. `owner` is `None` if the cluster's
+/// owners cannot be read.
 fn send<'a>(
     peer: &'a mut BrokerConn,
     changes: &'a mut [Change],
-    owner: &'a str,
+    owner: Option<&'a str>,
 ) -> BoxFuture<'a, Result<Vec<String>, AdminError>> {
     Box::pin(async move {
-        keep_newly_listed(peer, changes, owner).await?;
+        if let Some(owner) = owner {
+            keep_newly_listed(peer, changes, owner).await?;
+        }
         let Some(first) = changes.iter_mut().find(|change| change.error.is_none()) else {
             return Ok(Vec::new());
         };

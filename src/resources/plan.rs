@@ -1,8 +1,8 @@
 //! Compares the files with a cluster. This module does no I/O.
 //!
 //! A list that the files have is complete: a topic's `config`, a user's `acls` and `quotas` lose what it
-//! lacks. Everything else that the files do not mention stays, unless it is pruned: see
-//! [`owners`](super::owners).
+//! lacks, unless another owner lists it. Everything else that the files do not mention stays, unless it is
+//! pruned: see [`owners`](super::owners).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -10,6 +10,7 @@ use std::fmt;
 use ketcd_base::types::TopicId;
 use ketcd_base::types::quota::QuotaEntity;
 use ketcd_client::admin::configs::Resource;
+use ketcd_config::compare::RETENTION_KEYS;
 use ketcd_config::registry;
 use ketcd_config::value::is_true;
 use ketcd_metadata::tiers;
@@ -45,6 +46,9 @@ pub struct Change {
     /// Only `--prune` makes it.
     #[serde(skip)]
     pub is_pruned: bool,
+    /// The cluster has not refused it, but its topic is left alone: see [`Plan::leave_topics_alone`].
+    #[serde(skip)]
+    pub(super) is_left_alone: bool,
 }
 
 /// The request that makes a change.
@@ -71,7 +75,16 @@ pub(super) enum Step {
 
 impl Change {
     fn of(action: Action, subject: String, step: Step) -> Self {
-        Self { action, subject, old: None, new: None, error: None, step, is_pruned: false }
+        Self {
+            action,
+            subject,
+            old: None,
+            new: None,
+            error: None,
+            step,
+            is_pruned: false,
+            is_left_alone: false,
+        }
     }
 
     /// A change that sets, replaces or removes a value.
@@ -98,6 +111,11 @@ impl Change {
         if let Step::DeleteTopic(name, _) = &self.step { Some(name) } else { None }
     }
 
+    /// Whether it removes an ACL or a quota, which the files of several owners may list.
+    pub(super) const fn removes_acl_or_quota(&self) -> bool {
+        matches!(self.step, Step::DeleteAcl(_) | Step::Quota(_, _, None))
+    }
+
     /// The keys of a topic are no objects of their own: they come and go with it.
     pub(super) const fn is_of_topic_config(&self) -> bool {
         matches!(self.step, Step::Config(Resource::Topic(_), _))
@@ -118,10 +136,19 @@ impl Change {
     /// not compared, because the refused one may be misspelt.
     fn needs(&self, other: &Self) -> bool {
         if self.is_of_broker_config() {
-            return other.is_of_broker_config()
-                || (self.is_of_topic_default() && other.is_topic_config(Action::Add));
+            return other.is_of_broker_config() || (self.is_of_topic_default() && other.may_override(self));
         }
         alter_same_topic(self, other) || (self.is_topic_config(Action::Remove) && other.is_of_broker_config())
+    }
+
+    /// Whether it gives a topic a value that may be meant to keep the new `default` away from that topic.
+    fn may_override(&self, default: &Self) -> bool {
+        let Step::Config(Resource::Topic(_), key) = &self.step else { return false };
+        // One retention setting can stand in for another: an unlimited age also makes `delete` harmless.
+        let is_unrelated = registry::TOPIC_KEYS.get(key).is_some()
+            && !RETENTION_KEYS.contains(&key.as_str())
+            && !default.changes_default_of(self);
+        self.action == Action::Add && !(self.is_left_alone && is_unrelated)
     }
 
     fn is_topic_config(&self, action: Action) -> bool {
@@ -215,6 +242,9 @@ pub struct Plan {
     pub notes: Vec<String>,
     /// Risks that the changes bring.
     pub warnings: Vec<String>,
+    /// The subjects that a complete list in the files lacks, and that stay because another owner lists them.
+    #[serde(skip)]
+    pub(super) kept_for_others: Vec<String>,
 }
 
 impl Plan {
@@ -265,19 +295,40 @@ impl Plan {
         }
     }
 
-    /// Takes out the removal of deny ACLs that another owner lists: a user's complete `acls` must not open
-    /// what that one has closed.
-    pub fn keep_denials_of_others(&mut self, owner: &str, owners: &Owners) {
-        let notes = &mut self.notes;
+    /// Takes out the removal of the ACLs and quotas that another owner lists. A user's complete `acls` must
+    /// neither open what that owner has closed, nor revoke what it has granted.
+    pub fn keep_what_others_list(&mut self, owner: &str, owners: &Owners) {
         self.changes.retain(|change| {
-            let is_denial =
-                matches!(&change.step, Step::DeleteAcl((_, entry)) if entry.permission == Permission::Deny);
-            if is_denial && let Some(other) = owners.other_listing(&change.subject, owner) {
-                notes.push(format!("{} stays: the files of owner {other} list it", change.subject));
-                return false;
+            let other =
+                owners.other_listing(&change.subject, owner).filter(|_| change.removes_acl_or_quota());
+            if let Some(other) = other {
+                self.notes.push(format!("{} stays: the files of owner {other} list it", change.subject));
+                self.kept_for_others.push(change.subject.clone());
             }
-            true
+            other.is_none()
         });
+    }
+
+    /// Returns the settings that the plan will change, each with its resource and its new value. `None`
+    /// removes a value.
+    pub fn settings(&self) -> Vec<(&Resource, &str, Option<&str>)> {
+        let settings = self.changes.iter().filter_map(|change| match &change.step {
+            Step::Config(of, key) if change.error.is_none() => {
+                Some((of, key.as_str(), change.new.as_deref()))
+            }
+            _ => None,
+        });
+        settings.collect()
+    }
+
+    /// Gives all changes of each topic in `reasons` that topic's reason as their error, and holds back the
+    /// changes that need them.
+    pub fn leave_topics_alone(&mut self, reasons: &BTreeMap<String, String>) {
+        for change in self.changes.iter_mut().filter(|change| change.error.is_none()) {
+            change.error = change.altered_topic().and_then(|topic| reasons.get(topic)).cloned();
+            change.is_left_alone = change.error.is_some();
+        }
+        hold_back_dependents(&mut self.changes, 0);
     }
 
     /// The changes with an error.

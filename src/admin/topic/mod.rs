@@ -8,6 +8,7 @@ pub mod in_sync;
 pub mod list;
 pub mod mirror;
 pub mod reassignments;
+pub mod retention;
 pub mod tiers;
 pub mod trim;
 pub mod usage;

@@ -60,6 +60,7 @@ pub struct Usage {
 #[derive(Debug, Default)]
 pub struct Usages {
     sizes: ByPartition<u64>,
+    largest_replicas: ByPartition<u64>,
     incomplete_sizes: BTreeSet<(String, i32)>,
     rates: ByPartition<f64>,
 }
@@ -74,6 +75,11 @@ impl Usages {
             size_is_incomplete: self.incomplete_sizes.range(keys()).next().is_some(),
             records_per_second: self.rates.range(keys()).map(|(_, rate)| *rate).reduce(|a, b| a + b),
         }
+    }
+
+    /// The size of the largest replica of a partition, among those whose brokers have responded.
+    pub fn largest_replica(&self, partition: &(String, i32)) -> Option<u64> {
+        self.largest_replicas.get(partition).copied()
     }
 
     async fn add_sizes(&mut self, cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> Outcome {
@@ -92,8 +98,11 @@ impl Usages {
             };
             for topic in response.results.iter().flat_map(|directory| &directory.topics) {
                 for one in &topic.partitions {
-                    *self.sizes.entry((topic.name.to_string(), one.partition_index)).or_default() +=
-                        one.partition_size.max(0).unsigned_abs();
+                    let partition = (topic.name.to_string(), one.partition_index);
+                    let size = one.partition_size.max(0).unsigned_abs();
+                    let largest = self.largest_replicas.entry(partition.clone()).or_default();
+                    *largest = size.max(*largest);
+                    *self.sizes.entry(partition).or_default() += size;
                 }
             }
         }

@@ -5,6 +5,7 @@ use ketcd_client::admin::configs::{ConfigValue, Resource};
 
 use super::loggers;
 use crate::prelude::*;
+use crate::topic::losses::LossArgs;
 
 /// Whose configuration.
 #[derive(Debug, Args)]
@@ -68,6 +69,8 @@ pub struct SetArgs {
     #[arg(value_name = "KEY=VALUE", required = true, value_parser = key_value)]
     configs: Vec<(String, String)>,
     #[command(flatten)]
+    loss: LossArgs,
+    #[command(flatten)]
     resource: ResourceArgs,
     #[command(flatten)]
     connect: ConnectArgs,
@@ -84,6 +87,8 @@ pub struct UnsetArgs {
     /// Keys to remove, so that the broker's file or the default applies again
     #[arg(value_name = "KEY", required = true)]
     keys: Vec<String>,
+    #[command(flatten)]
+    loss: LossArgs,
     #[command(flatten)]
     resource: ResourceArgs,
     #[command(flatten)]
@@ -116,7 +121,12 @@ pub async fn set(args: SetArgs) -> Outcome {
     }
 
     let resource = args.resource.resource();
-    let changes = args.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
+    let changes: Vec<_> =
+        args.configs.iter().map(|(key, value)| (key.as_str(), Some(value.as_str()))).collect();
+    if let Some(question) = args.loss.question(&mut cluster, &resource, &changes).await? {
+        check_before_deleting(&args.connect, &mut cluster).await?;
+        confirm(false, &question)?;
+    }
     cluster.alter_configs(&resource, changes).await?;
     let keys: Vec<&str> = args.configs.iter().map(|(key, _)| key.as_str()).collect();
     output::line(format!("{resource}: set {}", keys.join(", ")))
@@ -130,7 +140,10 @@ pub async fn unset(args: UnsetArgs) -> Outcome {
     }
 
     let resource = args.resource.resource();
-    let changes = args.keys.iter().map(|key| (key.as_str(), None));
+    let changes: Vec<_> = args.keys.iter().map(|key| (key.as_str(), None)).collect();
+    if let Some(question) = args.loss.question(&mut cluster, &resource, &changes).await? {
+        confirm(false, &question)?;
+    }
     cluster.alter_configs(&resource, changes).await?;
     output::line(format!("{resource}: unset {}", args.keys.join(", ")))
 }

@@ -3,6 +3,7 @@
 use ketcd_client::admin::configs::Resource;
 use ketcd_client::admin::topics;
 
+use super::losses::LossArgs;
 use crate::prelude::*;
 
 /// Options of `ketcd topic alter`.
@@ -27,6 +28,8 @@ pub struct AlterArgs {
     #[arg(long = "delete-config", value_name = "KEY")]
     unset: Vec<String>,
     #[command(flatten)]
+    loss: LossArgs,
+    #[command(flatten)]
     common: CommonArgs,
 }
 
@@ -44,8 +47,13 @@ pub async fn run(args: AlterArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     if !args.set.is_empty() || !args.unset.is_empty() {
         let set = args.set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-        let changes = set.chain(args.unset.iter().map(|key| (key.as_str(), None)));
-        cluster.alter_configs(&Resource::Topic(args.topic.clone()), changes).await?;
+        let changes: Vec<_> = set.chain(args.unset.iter().map(|key| (key.as_str(), None))).collect();
+        let resource = Resource::Topic(args.topic.clone());
+        if let Some(question) = args.loss.question(&mut cluster, &resource, &changes).await? {
+            check_before_deleting(&args.common.connect, &mut cluster).await?;
+            confirm(false, &question)?;
+        }
+        cluster.alter_configs(&resource, changes).await?;
     }
     if let Some(total) = args.partitions {
         topics::extend(&mut cluster.first, &args.topic, total, false).await?;

@@ -7,6 +7,7 @@ pub mod create;
 pub mod delete;
 pub mod describe;
 pub mod list;
+pub mod losses;
 mod meter;
 mod mirror;
 pub mod produce;

@@ -3,7 +3,7 @@
 //!
 //! `--prune` deletes an object only if its owner has made it or taken it over, and no owner lists it. An
 //! owner takes an object over by listing one that another owner has made. An apply without `--prune` may have
-//! only some of an owner's files, so it ends no listing.
+//! only some of an owner's files, so it ends a listing only where a user's complete list lacks the object.
 
 pub mod stored;
 
@@ -130,17 +130,26 @@ impl Owners {
             }
             self.edit(&mut edits, subject, owner, Some(Claim::listed(self.made(owner, subject, listing))));
         }
-        if has_all_files {
-            let identities = identities(present);
-            let is_unlisted =
-                |subject: &&String| !listings.contains_key(*subject) && !come_or_go.contains(subject);
-            for subject in self.claims.keys().filter(is_unlisted) {
-                let claim =
-                    identities.get(subject).and_then(|identity| self.unlisted(owner, subject, identity));
-                self.edit(&mut edits, subject, owner, claim);
-            }
+        // A complete list shows what the owner no longer lists, even without its other files. If these claims
+        // stayed, two owners that have both dropped an ACL would keep it for each other.
+        let ended: Vec<&String> =
+            if has_all_files { self.claims.keys().collect() } else { plan.kept_for_others.iter().collect() };
+        let identities = identities(present);
+        let is_unlisted =
+            |subject: &&String| !listings.contains_key(*subject) && !come_or_go.contains(subject);
+        for subject in ended.into_iter().filter(is_unlisted) {
+            let claim = identities.get(subject).and_then(|identity| self.unlisted(owner, subject, identity));
+            self.edit(&mut edits, subject, owner, claim);
         }
         edits
+    }
+
+    /// Returns the subjects of the settings for all brokers that `owner` has listed so far, and that its
+    /// files now omit. Only `--prune` removes them.
+    pub fn omitted_settings(&self, owner: &str, wanted: &Desired, present: &Current) -> Vec<String> {
+        let omitted = present.broker_configs.keys().filter(|key| !wanted.broker_configs.contains_key(*key));
+        let subjects = omitted.map(|key| subject::broker_config(key));
+        subjects.filter(|subject| self.claim(subject, owner).is_some_and(|claim| claim.listed)).collect()
     }
 
     /// Adds to `edits` what must be stored after `change` was tried. If the change created a topic,

@@ -192,6 +192,6 @@ fn rule_that_denies_stays_while_another_owner_lists_it() {
     let mut plan =
         plan("{kind: KafkaUser, metadata: {name: al}, spec: {authorization: {acls: []}}}", &model.present);
     assert_eq!(plan.changes.len(), 1);
-    plan.keep_denials_of_others("team", &model.owners);
+    plan.keep_what_others_list("team", &model.owners);
     assert!(plan.changes.is_empty() && plan.notes.concat().contains("owner security"), "{plan:?}");
 }

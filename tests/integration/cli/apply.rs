@@ -98,3 +98,26 @@ fn controller_tries_again_only_what_has_failed_also_after_a_restart() {
     eventually_blocking("the topic is created", || broker.run(&["topic", "describe", "a.b"]).code == 0);
     assert!(broker.run(&["topic", "describe", "orders"]).ok().contains("2222222"));
 }
+
+#[test]
+fn grant_and_quota_stay_until_no_owner_lists_them() {
+    let authorizer = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
+    let broker = Broker::start_ephemeral(&["--set", authorizer, "--set", "super.users=User:ANONYMOUS"]);
+    let apply = |owner: &str, acls: &str, quotas: &str| {
+        let spec = format!("authorization: {{acls: [{acls}]}}, quotas: {{{quotas}}}");
+        let text = format!("kind: KafkaUser\nmetadata: {{name: ads}}\nspec: {{{spec}}}");
+        broker.run_with(&["apply", "-f", "-", "--owner", owner], &text)
+    };
+    for owner in ["hr", "ads"] {
+        apply(owner, "{resource: {type: topic, name: hr.events}, operations: [Read]}", "producerByteRate: 9")
+            .ok();
+    }
+
+    let kept = apply("ads", "", "");
+    assert_eq!(kept.stderr.matches("stays: the files of owner hr list it").count(), 2, "{kept:?}");
+    assert_eq!(kept.ok(), "");
+    assert_eq!(
+        apply("hr", "", "").ok(),
+        "- quota of user ads, producer_byte_rate: 9\n- rule for User:ads, allow Read on topic hr.events\n"
+    );
+}

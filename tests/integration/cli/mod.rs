@@ -28,6 +28,7 @@ mod perf;
 mod permissions;
 mod prune;
 mod replicas;
+mod retention;
 mod schemas;
 mod snapshot;
 mod tiered;

@@ -65,7 +65,7 @@ fn apply_that_is_refused_changes_nothing_of_the_topic() {
             "{partitions: 2, config: {remote.storage.enable: false}}",
         ] {
             let file = format!("kind: KafkaTopic\nmetadata: {{name: t}}\nspec: {spec}");
-            let applied = tiered.cluster.brokers[&1].run_with(&["apply", "-f", "-"], &file);
+            let applied = tiered.cluster.brokers[&1].run_with(&["apply", "-f", "-", "--yes"], &file);
             assert!(applied.code == 1 && applied.stderr.contains("held back"), "{applied:?}");
         }
         assert_eq!(settings(), before);
