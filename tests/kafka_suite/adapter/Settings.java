@@ -88,6 +88,9 @@ final class Settings {
         settings.put("data.threads", "1");
         settings.putIfAbsent("controlled.shutdown.wait.ms", "0");
 
+        // The tests expect Kafka's default.
+        settings.putIfAbsent("default.replication.factor", "1");
+
         // Kafka always allows this, and some tests do it.
         settings.put("delete.internal.topics.enable", "true");
 
