@@ -73,6 +73,8 @@ the chart sets log.dirs
 tiered.url is empty
 {{- else if and (has $key (list "super.users" "allow.everyone.if.no.acl.found")) (not (has "KETCD_AUTHORIZER_CLASS_NAME" $variables)) -}}
 ACLs need security.tlsSecret or config.authorizer.class.name
+{{- else if regexMatch "^listener[.]name[.].*[.]max[.]connection" $key -}}
+limits apply only to a whole broker, which does not start unless its own limit is as low
 {{- else if and (hasPrefix "listener.name." $key) (not (regexMatch "[.](ssl|sasl|reauth|principal)[.]" $key)) -}}
 only keys of TLS and SASL can differ between listeners
 {{- else if not (or (hasKey $root.Values.config "listeners") (regexMatch "KETCD_LISTENER(S|_SECURITY)" (join " " $extra))) }}
