@@ -18,7 +18,7 @@ use std::time::Duration;
 use ketcd_base::info;
 use ketcd_base::sys::files::read::exists;
 use ketcd_client::reports::ProblemKind;
-use ketcd_config::{self as config, Config, Entry, LoadOptions, Problem, Settings};
+use ketcd_config::{self as config, Config, Entry, LoadOptions, Problem, REPLICATION_FACTOR, Settings};
 use ketcd_embedded_etcd as embedded_etcd;
 use ketcd_node::Node;
 
@@ -34,7 +34,6 @@ use crate::signals::StopSignals;
 const ETCD_FOLDER: &str = "etcd";
 const FLAG: &str = "--kafka-image";
 const ENDPOINTS_VARIABLE: &str = "KETCD_ETCD_ENDPOINTS";
-const REPLICATION_FACTOR: &str = "default.replication.factor";
 /// How often a container says that it waits for etcd.
 const REPORT_INTERVAL: Duration = Duration::from_secs(10);
 
