@@ -276,11 +276,21 @@ impl Broker {
 
     /// Sends a GET request to the admin port; returns status code and body.
     pub fn admin(&self, path: &str) -> (u16, String) {
+        self.admin_with_headers(path, "")
+    }
+
+    /// [`Broker::admin`] for a closed admin port.
+    pub fn admin_with_token(&self, path: &str, token: &str) -> (u16, String) {
+        self.admin_with_headers(path, &format!("Authorization: Bearer {token}\r\n"))
+    }
+
+    fn admin_with_headers(&self, path: &str, headers: &str) -> (u16, String) {
         let get = || -> std::io::Result<String> {
             let mut socket = TcpStream::connect(self.admin_address())?;
             socket.set_read_timeout(Some(TIMEOUT))?;
             socket.write_all(
-                format!("GET {path} HTTP/1.1\r\nHost: localhost\r\nConnection: close\r\n\r\n").as_bytes(),
+                format!("GET {path} HTTP/1.1\r\nHost: localhost\r\n{headers}Connection: close\r\n\r\n")
+                    .as_bytes(),
             )?;
             let mut response = String::new();
             socket.read_to_string(&mut response)?;

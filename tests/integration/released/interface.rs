@@ -8,7 +8,7 @@ use harness::client::connect;
 use harness::{Broker, eventually, program};
 use serde_json::Value;
 
-use super::release::{COMMANDS, DATA, Feature, Release};
+use super::release::{ADMIN_TOKEN, COMMANDS, DATA, Feature, Release};
 use super::transactions;
 
 /// What a broker with the data directory of the release answers.
@@ -219,14 +219,14 @@ async fn answers(program: &Path, broker: &Broker) -> Interface {
         }
     }
     for route in ROUTES {
-        let (status, body) = broker.admin(route);
+        let (status, body) = broker.admin_with_token(route, ADMIN_TOKEN);
         if status != 404 {
             interface.add(&format!("route {route}"), [format!("status={status}")]);
             interface
                 .add(&format!("route {route}"), fields("", &serde_json::from_str(&body).unwrap_or_default()));
         }
     }
-    add_metrics(&mut interface, &broker.admin("/metrics").1);
+    add_metrics(&mut interface, &broker.admin_with_token("/metrics", ADMIN_TOKEN).1);
     interface
 }
 

@@ -30,6 +30,8 @@ const AUTHORIZER_SETTINGS: &[&str] = &[
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "super.users=User:ANONYMOUS",
 ];
+/// The token of the admin port, which ACLs close.
+pub const ADMIN_TOKEN: &str = "sesame";
 
 /// What not every release has.
 #[derive(Debug, Clone, Copy)]
@@ -120,6 +122,9 @@ impl Release {
             if self.has(feature) {
                 broker.add_settings(settings);
             }
+        }
+        if self.has(Feature::Security) {
+            broker.add_settings(&[format!("admin.token={ADMIN_TOKEN}")]);
         }
         broker
     }
