@@ -10,9 +10,8 @@ use std::time::Duration;
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use futures_util::future::LocalBoxFuture;
 use ketcd_admin::Outcome;
-use ketcd_admin::client::{Cluster, OwnBroker};
+use ketcd_admin::client::Cluster;
 use ketcd_admin::topic::retention::{self, Omission};
 use ketcd_base::types::task;
 use ketcd_base::{info, warn};
@@ -21,8 +20,7 @@ use ketcd_broker::admin::configs::entries;
 use ketcd_broker::auth::users;
 use ketcd_client::admin::configs::{self, Resource};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
-use ketcd_client::{BrokerConn, ClientError};
-use ketcd_handlers::dispatch::in_process;
+use ketcd_handlers::dispatch::in_process::{self, InProcess};
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::image::ConfigEntity;
 use ketcd_metadata::keys::Applied;
@@ -32,7 +30,6 @@ use ketcd_resources::current::{Current, Defaults};
 use ketcd_resources::files::Files;
 use ketcd_resources::owners::stored;
 use ketcd_resources::plan::{Change, Plan};
-use ketcd_security::client::ClientSecurity;
 use ketcd_security::sasl::scram::{Hash, ITERATIONS};
 use tokio_util::sync::CancellationToken;
 
@@ -255,7 +252,8 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Outcome<Plan
 
 /// Leaves the topics alone about which `ketcd apply` would ask, because nobody can answer here.
 async fn spare_records(broker: &Arc<Broker>, plan: &mut Plan) -> Outcome {
-    let mut cluster = Cluster::of_broker(Box::new(InProcess(Arc::clone(broker))), TIMEOUT).await?;
+    let own = InProcess { broker: Arc::clone(broker), client_id: OWNER };
+    let mut cluster = Cluster::of_broker(Box::new(own), TIMEOUT).await?;
     let omissions = retention::omissions(&mut cluster, &plan.settings()).await?;
     let reason = |omission: &Omission| {
         let why =
@@ -264,23 +262,6 @@ async fn spare_records(broker: &Arc<Broker>, plan: &mut Plan) -> Outcome {
     };
     plan.leave_topics_alone(&omissions.iter().map(reason).collect());
     Ok(())
-}
-
-/// The controller's broker, through which it reaches the partition leaders.
-struct InProcess(Arc<Broker>);
-
-impl OwnBroker for InProcess {
-    fn id(&self) -> i32 {
-        self.0.id().get()
-    }
-
-    fn security(&self) -> Arc<ClientSecurity> {
-        Arc::clone(&self.0.peers.security)
-    }
-
-    fn connect(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<BrokerConn, ClientError>> {
-        Box::pin(in_process::connect(&self.0, OWNER, timeout))
-    }
 }
 
 fn compare_passwords(broker: &Broker, files: &Files, present: &mut Current) {

@@ -5,16 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
+use ketcd_admin::client::MayDescribe;
 use ketcd_admin::client::incomplete::Gaps;
-use ketcd_admin::client::{MayDescribe, OwnBroker};
 use ketcd_admin::prelude::*;
 use ketcd_base::types::task;
 use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::Permissions;
-use ketcd_client::{BrokerConn, ClientError, WEB_UI_CLIENT_ID};
-use ketcd_handlers::dispatch::in_process;
+use ketcd_client::WEB_UI_CLIENT_ID;
+use ketcd_handlers::dispatch::in_process::{self, InProcess};
 use ketcd_security::authorizer::{Operation, ResourceType};
-use ketcd_security::client::ClientSecurity;
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::Semaphore;
@@ -96,7 +95,7 @@ impl Clusters {
             tokio::time::sleep_until(until).await;
             clusters.idle.lock().retain(|(_, end)| *end > until);
         });
-        let own = Box::new(InProcess(Arc::clone(broker)));
+        let own = Box::new(InProcess { broker: Arc::clone(broker), client_id: WEB_UI_CLIENT_ID });
         Ok((Cluster::of_broker(own, TIMEOUT).await?, until))
     }
 
@@ -105,22 +104,6 @@ impl Clusters {
         if tokio::time::Instant::now() < until {
             idle.push((cluster, until));
         }
-    }
-}
-
-struct InProcess(Arc<Broker>);
-
-impl OwnBroker for InProcess {
-    fn id(&self) -> i32 {
-        self.0.id().get()
-    }
-
-    fn security(&self) -> Arc<ClientSecurity> {
-        Arc::clone(&self.0.peers.security)
-    }
-
-    fn connect(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<BrokerConn, ClientError>> {
-        Box::pin(in_process::connect(&self.0, WEB_UI_CLIENT_ID, timeout))
     }
 }
 

@@ -117,7 +117,7 @@ async fn try_all(
     brokers: &[MetadataResponseBroker],
     cluster_id: &str,
 ) -> BTreeMap<i32, Found> {
-    let tries = brokers.iter().map(async |broker| {
+    let tries = brokers.iter().map(|broker| async move {
         let found = match try_one(cluster, broker, cluster_id).await {
             Ok(found) => found,
             Err(error) if error.is_unreachable() => Found::Silence(error),

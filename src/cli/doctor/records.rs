@@ -21,7 +21,7 @@ use crate::prelude::*;
 use crate::terminal::input::Acks;
 use crate::topic::delete::purge_deleted;
 
-/// Creates a topic, writes and reads one record for each broker that leads a partition, and deletes the topic.
+/// Creates a topic, writes and reads one record with each of its leaders, and deletes the topic.
 pub(super) async fn check_temporary(report: &mut Report, cluster: &mut Cluster, brokers: usize) {
     let name = format!("ketcd-doctor-{}", random::uuid().simple());
     let created = create(cluster, &name, brokers).await.map(|topic| (topic, name.clone()));

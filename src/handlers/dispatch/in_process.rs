@@ -7,17 +7,41 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use bytes::Bytes;
+use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
+use ketcd_admin::client::OwnBroker;
 use ketcd_broker::Broker;
 use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_client::{BrokerConn, ClientError};
+use ketcd_security::client::ClientSecurity;
 use ketcd_security::sasl::login::Login;
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 use tokio_util::io::StreamReader;
 
 use super::refused_batches::RefusedBatches;
 use crate::{BrokerService, Connection, Service as _};
+
+/// This broker as the way to its cluster, for the operations of `ketcd_admin`.
+pub struct InProcess {
+    pub broker: Arc<Broker>,
+    /// The name in the audit trail.
+    pub client_id: &'static str,
+}
+
+impl OwnBroker for InProcess {
+    fn id(&self) -> i32 {
+        self.broker.id().get()
+    }
+
+    fn security(&self) -> Arc<ClientSecurity> {
+        Arc::clone(&self.broker.peers.security)
+    }
+
+    fn connect(&self, timeout: Duration) -> LocalBoxFuture<'_, Result<BrokerConn, ClientError>> {
+        Box::pin(connect(&self.broker, self.client_id, timeout))
+    }
+}
 
 /// Connects to `broker`. `client_id` stands in the audit trail. Handlers run on the caller's thread, while it
 /// waits for the response.
