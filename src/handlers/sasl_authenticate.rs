@@ -131,7 +131,11 @@ fn check_password(context: &RequestContext, user: String, password: Secret) -> M
 /// Whether this is the password of a user that `sasl` lists. If it lists none, the users in etcd count.
 pub async fn has_password(broker: &Broker, sasl: Option<&SaslConfig>, user: &str, password: Secret) -> bool {
     if let Some(listed) = sasl.map(|sasl| &sasl.plain_users).filter(|listed| !listed.is_empty()) {
-        return listed.get(user).is_some_and(|expected| expected.equals(&password));
+        match listed.get(user) {
+            Some(Some(expected)) => return expected.equals(&password),
+            Some(None) => {}
+            None => return false,
+        }
     }
     // The check takes as long for a user that does not exist.
     let unknown_user =

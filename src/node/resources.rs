@@ -55,8 +55,9 @@ struct NotApplied {
 impl NotApplied {
     fn problem(&self, folder: &Path) -> Problem {
         let folder = folder.display();
+        let more = if self.count > 1 { format!(" (and {} more)", self.count - 1) } else { String::new() };
         Message {
-            fact: &format!("the files in {folder} are not applied completely: {}", self.first_cause),
+            fact: &format!("the files in {folder} are not applied completely: {}{more}", self.first_cause),
             consequence: "the cluster differs from them",
             repair: &format!("correct them. `ketcd apply -f {folder} --dry-run` shows all errors"),
         }

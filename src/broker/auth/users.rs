@@ -101,16 +101,13 @@ impl Auth {
         changes: Vec<CredentialChange>,
         who: &str,
     ) -> Result<(), ApiError> {
-        let refusal = self.why_user_must_stay(user);
-        let change = move |current: &Entries| -> Result<_, ApiError> {
-            let entries = changed(current, &changes)?;
-            match &refusal {
-                Some(why) if !has_credential(&entries) => {
-                    Err(ApiError::new(ErrorCode::PolicyViolation, why.clone()))
-                }
-                _ => Ok(entries),
-            }
-        };
+        // Tools delete a user with one request for each mechanism, so already the first must be refused.
+        let deletes = changes.iter().any(|change| matches!(change, CredentialChange::Delete(_)));
+        if deletes && let Some(why) = self.why_user_must_stay(user) {
+            return Err(ApiError::new(ErrorCode::PolicyViolation, why));
+        }
+
+        let change = move |current: &Entries| changed(current, &changes);
         let entity = ConfigEntity::User(user.to_owned());
         let revision = self.cx.metadata.alter_config(entity.clone(), change).await?;
         self.cx.audit(who, format!("changed credentials of user {user}"), revision);

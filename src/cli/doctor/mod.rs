@@ -100,6 +100,16 @@ impl Report {
         self.0.push(Step { step: step.to_owned(), ok: true, warning: true, detail, key: None, help: None });
     }
 
+    /// Turns the failures to reach a bootstrap address into warnings, because another address has worked. A
+    /// client then connects too, and the address most likely belongs to a broker that is down.
+    fn excuse_unreachable_addresses(&mut self) {
+        for step in self.0.iter_mut().filter(|step| !step.ok && ["name", "tcp"].contains(&step.step.as_str()))
+        {
+            let detail = format!("{}; its broker may be offline: see ketcd cluster health", step.detail);
+            *step = Step { step: step.step.clone(), ok: true, warning: true, detail, key: None, help: None };
+        }
+    }
+
     /// The first failure, as the command's error.
     fn ended(&self) -> Outcome {
         let Some(failed) = self.0.iter().find(|step| !step.ok) else { return Ok(()) };
@@ -126,6 +136,7 @@ pub async fn run(args: DoctorArgs) -> Outcome {
     }
     let mut cluster = None;
     if is_there {
+        report.excuse_unreachable_addresses();
         let bootstrap = addresses(&args.common.connect)?;
         let cluster =
             cluster.insert(Cluster::connect(security, bootstrap, args.common.connect.timeout).await?);

@@ -122,6 +122,12 @@ impl EtcdArgs {
     /// Converts an error of etcd.
     pub fn error(&self, error: &MetadataError) -> Error {
         let place = url_without_secrets(self.endpoints());
+        if matches!(error, MetadataError::Refused { .. }) && self.user.is_none() {
+            return Error::failure(error.to_string())
+                .at(place)
+                .help("log in to etcd with --user NAME, and the password in KETCD_ETCD_PASSWORD")
+                .help("an embedded etcd has the user root, with the password in the file metadata.password");
+        }
         if !matches!(error, MetadataError::Unreachable { .. }) {
             return Error::failure(error.to_string()).at(place);
         }

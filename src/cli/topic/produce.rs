@@ -167,7 +167,7 @@ pub async fn run(args: ProduceArgs) -> Outcome {
     let settings = args.settings();
     let producer =
         Producer::open(connect(&args.common.connect).await?, &settings).await?.with_encoding(encoding);
-    let input = args.open_input()?;
+    let (input, is_typed) = args.open_input()?;
 
     let size_bytes = read::size_of_file(args.path().unwrap_or(Path::new("/dev/stdin")));
     // No meter while the records are typed on a terminal.
@@ -175,7 +175,7 @@ pub async fn run(args: ProduceArgs) -> Outcome {
     let mut meter = Meter::start("produced", args.path().is_some() || is_watched);
     let mut show =
         |sent: Sent| meter.show(sent.records, sent.bytes, size_bytes.map(|size| (sent.input_bytes, size)));
-    let written = producer.write_lines(input, args.line_format(), &mut show).await?;
+    let written = producer.write_lines(input, args.line_format(is_typed), &mut show).await?;
 
     let produced = Produced {
         topic: &args.topic,
@@ -219,20 +219,23 @@ impl ProduceArgs {
         self.file.as_deref().filter(|file| *file != "-").map(Path::new)
     }
 
-    fn open_input(&self) -> Outcome<Box<dyn Read + Send>> {
-        Ok(match self.path() {
-            Some(path) => Box::new(read::open(path).map_err(|error| Error::cannot_read(path, &error))?),
-            None => {
-                if std::io::stdin().is_terminal() {
-                    let unit = if self.whole { "all lines are one record" } else { "one record a line" };
-                    message!("{unit}; Ctrl-D ends");
-                }
-                Box::new(std::io::stdin())
+    /// Returns the input, and whether it is a terminal.
+    fn open_input(&self) -> Outcome<(Box<dyn Read + Send>, bool)> {
+        let (is_typed, input): (bool, Box<dyn Read + Send>) = match self.path() {
+            Some(path) => {
+                let file = read::open(path).map_err(|error| Error::cannot_read(path, &error))?;
+                (file.is_terminal(), Box::new(file))
             }
-        })
+            None => (std::io::stdin().is_terminal(), Box::new(std::io::stdin())),
+        };
+        if is_typed {
+            let unit = if self.whole { "all lines are one record" } else { "one record a line" };
+            message!("{unit}; Ctrl-D ends");
+        }
+        Ok((input, is_typed))
     }
 
-    fn line_format(&self) -> LineFormat {
+    fn line_format(&self, is_typed: bool) -> LineFormat {
         LineFormat {
             is_json: self.input == Some(RecordFormat::Json),
             separator: self
@@ -243,7 +246,7 @@ impl ProduceArgs {
             key: self.key.clone().map(String::into_bytes),
             null: self.null,
             is_whole: self.whole,
-            is_typed: self.path().is_none() && std::io::stdin().is_terminal(),
+            is_typed,
             warn: Some(|text| message!("warning: {text}")),
         }
     }

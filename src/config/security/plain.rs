@@ -13,9 +13,11 @@ const JAAS: &str = "sasl.jaas.config";
 
 impl Keys<'_> {
     /// Returns the users that the listener's JAAS entry lists. If there are none, the SCRAM users log in.
-    pub(super) fn plain_users(&self, problems: &mut Vec<Problem>) -> BTreeMap<String, Secret> {
+    pub(super) fn plain_users(&self, problems: &mut Vec<Problem>) -> BTreeMap<String, Option<Secret>> {
         let entry = self.jaas(Mechanism::Plain, problems);
-        let mut users = entry.map(|entry| entry.plain_users()).unwrap_or_default();
+        let listed = entry.map(|entry| entry.plain_users()).unwrap_or_default();
+        let mut users: BTreeMap<_, _> =
+            listed.into_iter().map(|(user, password)| (user, Some(password))).collect();
         if self.settings.setting_of_listener(self.listener, Some(Mechanism::Plain), JAAS).is_some() {
             return users;
         }
@@ -23,8 +25,10 @@ impl Keys<'_> {
         if users.is_empty() {
             problems.extend(self.unknown_list());
         } else if self.has_users_of_bitnami() {
-            // In Bitnami's image, these users can log in unless the listener has its own entry.
-            users.extend(initial_users(self.settings, false, &mut Vec::new()));
+            // In Bitnami's image, these users can log in unless the listener has its own entry. Their
+            // passwords are those in etcd, so that an operator can change them and delete the users.
+            let of_variables = initial_users(self.settings, false, &mut Vec::new());
+            users.extend(of_variables.into_iter().map(|(user, _)| (user, None)));
         }
         users
     }
@@ -46,7 +50,8 @@ impl Keys<'_> {
     pub(super) fn refusal_of_brokers(&self, login: &Credentials) -> Option<Problem> {
         let Credentials { mechanism, user, password } = login;
         let users = self.plain_users(&mut Vec::new());
-        if *mechanism != Mechanism::Plain || users.is_empty() || users.get(user) == Some(password) {
+        let is_listed = users.get(user).is_some_and(|listed| listed.as_ref().is_none_or(|it| it == password));
+        if *mechanism != Mechanism::Plain || users.is_empty() || is_listed {
             return None;
         }
 

@@ -268,7 +268,7 @@ fn plain_users(variables: &[(&str, &str)]) -> Vec<String> {
 
     let config = load(&options).unwrap();
     let users = &config.broker().listeners[0].security.sasl.as_ref().unwrap().plain_users;
-    users.iter().map(|(name, password)| format!("{name}={}", password.reveal())).collect()
+    users.iter().map(|(name, password)| format!("{name}={}", password.as_ref().unwrap().reveal())).collect()
 }
 
 #[test]

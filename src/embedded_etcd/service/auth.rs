@@ -43,7 +43,8 @@ impl Interceptor for CheckToken {
         let Some(login) = &self.0 else { return Ok(request) };
         match request.metadata().get(TOKEN) {
             Some(token) if token.as_bytes() == login.token.as_bytes() => Ok(request),
-            _ => Err(Status::unauthenticated("etcdserver: invalid auth token")),
+            None => Err(Status::invalid_argument("etcdserver: user name is empty")),
+            Some(_) => Err(Status::unauthenticated("etcdserver: invalid auth token")),
         }
     }
 }

@@ -65,8 +65,8 @@ pub struct SaslConfig {
     /// The mechanisms that clients may use.
     pub mechanisms: Vec<Mechanism>,
     /// All users of PLAIN, from `user_NAME` in `sasl.jaas.config`. If there are none, the SCRAM users in etcd
-    /// can log in with PLAIN.
-    pub plain_users: BTreeMap<String, Secret>,
+    /// can log in with PLAIN. A user without a password here has the one that it has in etcd.
+    pub plain_users: BTreeMap<String, Option<Secret>>,
     /// The time after which clients must authenticate again, for each mechanism that has such a limit.
     pub max_sessions: BTreeMap<Mechanism, Duration>,
     /// What tokens must have and where their keys are, if OAUTHBEARER is enabled.

@@ -161,6 +161,36 @@ fn users_of_bitnamis_variables_join_the_list_of_a_jaas_file() {
 }
 
 #[test]
+fn deletion_and_new_password_apply_to_a_user_of_bitnami_beside_a_jaas_list() {
+    let data = directory();
+    let list = "PlainLoginModule required username=a password=b user_a=b;";
+    let mut broker = Broker::dev(data.path(), &["--set", "sasl.enabled.mechanisms=PLAIN"])
+        .with_environment("KAFKA_CLIENT_USERS", "ann,ben")
+        .with_environment("KAFKA_CLIENT_PASSWORDS", "one,two");
+    broker.add_settings(&[
+        "listener.security.protocol.map=PLAINTEXT:SASL_PLAINTEXT".to_owned(),
+        "sasl.mechanism.inter.broker.protocol=PLAIN".to_owned(),
+        format!("sasl.jaas.config={list}"),
+    ]);
+    broker.start();
+    let run_as = |user: &str, password: &str, command: &str| {
+        let login = format!(
+            "{command} -X security.protocol=SASL_PLAINTEXT -X sasl.mechanism=PLAIN -X sasl.username={user} \
+             -X sasl.password={password}"
+        );
+        broker.run_with(&login.split(' ').collect::<Vec<_>>(), "new")
+    };
+    run_as("ann", "one", "topic list").ok();
+
+    run_as("a", "b", "user delete ann --yes").ok();
+    run_as("a", "b", "user add ben --replace --password-file -").ok();
+    for (user, password, is_admitted) in [("ann", "one", false), ("ben", "two", false), ("ben", "new", true)]
+    {
+        assert_eq!(run_as(user, password, "topic list").code == 0, is_admitted, "{user} {password}");
+    }
+}
+
+#[test]
 fn dev_broker_admits_its_own_user_beside_other_initial_users() {
     for users in ["ann=one", "ann=one,admin=two"] {
         let data = directory();

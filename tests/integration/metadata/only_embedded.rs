@@ -99,7 +99,7 @@ fn store_with_password_serves_only_clients_that_log_in() {
         let endpoint = store.endpoint();
         let mut anonymous = connect(&endpoint).await;
         let refused = anonymous.put("k", "v", None).await.unwrap_err().to_string();
-        assert!(refused.contains("invalid auth token"), "{refused}");
+        assert!(refused.contains("user name is empty"), "{refused}");
         assert!(anonymous.lease_grant(5, None).await.is_err());
         assert!(anonymous.status().await.is_err());
         let log_in = async |password: &str| {

@@ -44,6 +44,10 @@ fn doctor_passes_on_working_broker_and_deletes_its_topic() {
     for step in ["name", "tcp", "tls", "login", "metadata", "broker 0", "topic", "produce", "consume"] {
         assert!(text.lines().any(|line| line.starts_with(step) && line.contains(" ok ")), "{step}: {text}");
     }
+    let closed = Ports::reserve();
+    let (code, text) = ketcd(&["doctor", "-b", &format!("{},{}", closed.address(), node.bootstrap())]);
+    assert!(code == 0 && text.contains("its broker may be offline"), "{text}");
+
     let (_, topics) = ketcd(&["topic", "list", "-b", &node.bootstrap()]);
     assert!(!topics.contains("ketcd-doctor"), "{topics}");
 }

@@ -112,11 +112,13 @@ async fn initial_user_of_the_brokers_cannot_be_deleted() {
     let folder = directory();
     let Some(mut cluster) = start(1, folder.path(), "scram.initial.users.update=false").await else { return };
 
+    let before = cluster.at(1).run(&["user", "list"]).ok();
+
     let refused = cluster.at(1).run(&["user", "delete", "broker", "--yes"]);
     assert!(
         refused.code != 0 && refused.stderr.contains("brokers log in to each other as broker"),
         "{}",
         refused.stderr
     );
-    assert!(cluster.at(1).run(&["user", "list"]).ok().contains("broker"));
+    assert_eq!(cluster.at(1).run(&["user", "list"]).ok(), before, "the user keeps both mechanisms");
 }

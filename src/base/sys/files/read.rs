@@ -1,14 +1,14 @@
 //! Read access to files that the broker does not write, for tools.
 
 use std::fs::File;
-use std::io::{self, Read};
+use std::io::{self, IsTerminal, Read};
 use std::os::unix::fs::FileExt as _;
 use std::path::{Path, PathBuf};
 
 use super::text_file;
 
 /// Opens a file (or pipe) to be read from its beginning.
-pub fn open(path: &Path) -> io::Result<impl Read + Send + 'static> {
+pub fn open(path: &Path) -> io::Result<impl Read + IsTerminal + Send + 'static> {
     File::open(path)
 }
 
