@@ -123,6 +123,8 @@ fn errors_about_urls_leave_their_secrets_out() {
         broker.add_settings(&oauth);
         broker.add_settings(&[setting]);
         assert!(!broker.serves_or_ends());
+        // The last lines may still be in the pipe.
+        broker.wait();
         let output = broker.output();
         assert!(output.contains("(hidden)") && !output.contains("hush"), "{output}");
     }
