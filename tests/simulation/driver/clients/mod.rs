@@ -1,0 +1,162 @@
+//! The clients of a history. They send single requests, and enter all that they send and see in the ledger.
+
+mod connections;
+mod group;
+mod producer;
+pub mod reader;
+mod share;
+mod transactions;
+mod waiting;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeMap;
+
+pub use connections::{Connections, Failure, Partition, View, name, succeeded};
+pub use producer::{OLD_PRODUCE, produce_request};
+pub use share::begin_at_earliest;
+use support::Random;
+use tokio::task::spawn_local;
+pub use waiting::{Need, Wait, Waits};
+
+use crate::checker::{Commits, Deliveries, Ledger};
+use crate::history::{Client, Topic, TopicKind, TopicSettings};
+use crate::journal::pause;
+
+/// The consumer group whose offsets follow the acknowledged records.
+pub const GROUP: &str = "readers";
+
+/// What the clients share with each other and with the operator.
+pub struct Clients {
+    pub brokers: usize,
+    pub ledger: RefCell<Ledger>,
+    pub topics: RefCell<BTreeMap<Topic, TopicState>>,
+    /// The commits of each group for each topic.
+    pub commits: RefCell<BTreeMap<(Topic, String), Commits>>,
+    pub deliveries: RefCell<BTreeMap<Topic, Deliveries>>,
+    pub view: RefCell<View>,
+    pub waits: Waits,
+    pub pace: Cell<Pace>,
+    /// A leader may stamp records with a wrong clock until this time, in milliseconds since 1970.
+    pub clocks_settle_at: Cell<i64>,
+    random: RefCell<Random>,
+}
+
+/// A topic that the operator has created.
+#[derive(Debug, Clone, Copy)]
+pub struct TopicState {
+    pub settings: TopicSettings,
+    /// From the request to delete the topic until it is undeleted, clients leave it alone.
+    pub is_deleted: bool,
+    pub was_deleted: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Pace {
+    Usual,
+    /// Transactions end at once, so that a reader reaches the end of each log.
+    Brisk,
+    /// No client begins to write.
+    Held,
+}
+
+impl Clients {
+    pub fn new(brokers: usize, seed: u64) -> Self {
+        Self {
+            brokers,
+            ledger: RefCell::default(),
+            topics: RefCell::default(),
+            commits: RefCell::default(),
+            deliveries: RefCell::default(),
+            view: RefCell::default(),
+            waits: Waits::default(),
+            pace: Cell::new(Pace::Usual),
+            clocks_settle_at: Cell::new(0),
+            random: RefCell::new(Random::new(seed)),
+        }
+    }
+
+    /// Starts the idempotent producer and the reader of a new topic.
+    pub fn add_topic(&'static self, topic: Topic, settings: TopicSettings) {
+        self.ledger.borrow_mut().create(topic, settings.kind == TopicKind::Compacted);
+        self.topics
+            .borrow_mut()
+            .insert(topic, TopicState { settings, is_deleted: false, was_deleted: false });
+        spawn_local(producer::idempotent(self, topic));
+        spawn_local(reader::follow(self, topic, settings.has_transactions, 300));
+    }
+
+    /// Starts a client, unless its topic was never created.
+    pub fn start(&'static self, client: Client) {
+        match client {
+            Client::Producer { topic, .. } | Client::SlowReader { topic, .. } | Client::ShareGroup(topic)
+                if self.topic(topic).is_none() =>
+            {
+                return;
+            }
+            Client::Producer { topic, acks } => spawn_local(producer::plain(self, topic, acks)),
+            Client::SlowReader { topic, is_read_committed } => {
+                spawn_local(reader::follow(self, topic, is_read_committed, 8_000))
+            }
+            Client::Transactions { protocol, seconds } => {
+                spawn_local(transactions::run(self, protocol, seconds))
+            }
+            Client::ConsumerGroup => spawn_local(group::run(self)),
+            Client::ShareGroup(topic) => spawn_local(share::run(self, topic)),
+        };
+    }
+
+    pub fn topic(&self, topic: Topic) -> Option<TopicState> {
+        self.topics.borrow().get(&topic).copied()
+    }
+
+    pub fn is_live(&self, topic: Topic) -> bool {
+        self.topic(topic).is_some_and(|state| !state.is_deleted)
+    }
+
+    /// Whether a topic has never been deleted, and has never lost its only copy.
+    pub fn has_kept_offsets(&self, topic: Topic) -> bool {
+        self.topic(topic).is_some_and(|state| !state.was_deleted) && !self.ledger.borrow().was_exposed(topic)
+    }
+
+    pub fn live_topics(&self) -> Vec<Topic> {
+        self.topics.borrow().keys().copied().filter(|topic| self.is_live(*topic)).collect()
+    }
+
+    /// Notes that a topic may be deleted from now on, or is back. Its groups may have lost their offsets.
+    pub fn set_deleted(&self, topic: Topic, is_deleted: bool) {
+        if let Some(state) = self.topics.borrow_mut().get_mut(&topic) {
+            (state.is_deleted, state.was_deleted) = (is_deleted, true);
+        }
+        self.commits.borrow_mut().retain(|(other, _), _| *other != topic);
+        self.view.borrow_mut().partitions.remove(&topic.to_string());
+    }
+
+    pub fn random<T>(&self, choose: impl FnOnce(&mut Random) -> T) -> T {
+        choose(&mut self.random.borrow_mut())
+    }
+
+    /// Pauses for a random time of `mean_ms` on average.
+    async fn think(&self, mean_ms: u64) {
+        pause(self.random(|random| random.between(1, 2 * mean_ms))).await;
+    }
+
+    /// [`Clients::think`], and then waits until clients may write.
+    async fn think_before_writing(&self, mean_ms: u64) {
+        self.think(mean_ms).await;
+        while self.pace.get() == Pace::Held {
+            pause(500).await;
+        }
+    }
+
+    /// Pauses, and then waits while a topic is deleted.
+    async fn until_live(&self, topic: Topic) {
+        self.think(500).await;
+        while !self.is_live(topic) {
+            pause(1000).await;
+        }
+    }
+
+    fn with_commits<T>(&self, topic: Topic, group: &str, work: impl FnOnce(&mut Commits) -> T) -> T {
+        work(self.commits.borrow_mut().entry((topic, group.to_owned())).or_default())
+    }
+}

@@ -1,0 +1,255 @@
+//! The history that a seed stands for.
+
+use support::{FileFault, Random};
+use world::ETCD;
+
+use super::{
+    Accident, Action, Broker, Client, History, LinkFault, Outage, Protocol, Setup, Step, Topic, TopicKind,
+    TopicSettings, name_of,
+};
+
+const HOUR: i64 = 3600;
+const YEAR: i64 = 365 * 24 * HOUR;
+
+/// Makes a random accident or action of one kind.
+type Maker<T> = fn(&mut Generator) -> T;
+
+/// The kinds of accidents, each with its weight.
+const ACCIDENTS: &[(usize, Maker<Accident>)] = &[
+    (3, |g| Accident::Killed(g.broker())),
+    (2, |g| Accident::KilledAtFileOperation { broker: g.broker(), nth: g.random.between(1, 200) as u32 }),
+    (2, |g| Accident::Stopped(g.broker())),
+    (2, |g| Accident::Paused(g.broker())),
+    (1, |_| Accident::AllKilled),
+    (2, |g| Accident::PowerFails(g.broker())),
+    (1, |_| Accident::PowerFailsEverywhere),
+    (2, |g| Accident::ClockJumps { broker: g.broker(), seconds: g.random.pick(&[HOUR, -HOUR, YEAR, -YEAR]) }),
+    (1, |g| Accident::DiskFull(g.broker())),
+    (1, |g| Accident::RecordsFillDisks { replicas: g.random.pick(&[1, 2, 3, 3]) }),
+    (1, |g| Accident::DiskSlow(g.broker())),
+    (2, |g| Accident::DiskHangs(g.broker())),
+    (1, |g| Accident::DiskFails(g.broker())),
+    (2, |g| Accident::DiskEmptied { broker: g.broker(), outage: g.outage() }),
+    (2, |g| Accident::DiskRestored { broker: g.broker(), outage: g.outage() }),
+    (3, |g| Accident::FolderRemoved { topic: g.topic(), replica: g.index(3), outage: g.any_outage() }),
+    (6, Generator::file_damage),
+    (6, Generator::link_fault),
+    (1, |_| Accident::EtcdKilled),
+    (1, |_| Accident::EtcdPaused),
+    (1, |_| Accident::EtcdEmptied),
+    (1, |_| Accident::EtcdRestored),
+    (1, |_| Accident::BucketHangs),
+    (1, |_| Accident::BucketFails),
+];
+
+/// The kinds of actions, each with its weight.
+const ACTIONS: &[(usize, Maker<Action>)] = &[
+    (2, Generator::creation),
+    (1, |g| Action::Alter { topic: g.topic(), min_isr: g.random.pick(&[1, 2]) }),
+    (3, |g| Action::Trim { topic: g.topic(), keep: g.random.pick(&[0, 0, 5, 40]) }),
+    (1, |g| Action::Delete(g.topic())),
+    (1, |g| Action::Undelete(g.last_deleted())),
+    (3, |g| Action::Reassign { topic: g.topic(), to: g.some_brokers() }),
+    (2, |g| Action::ChangeReplicationFactor { topic: g.topic(), replicas: 1 + g.index(3) }),
+    (2, |_| Action::Elect),
+    (1, |g| Action::Drain { broker: g.broker(), moves_replicas: g.brokers > 3 && g.random.chance(50) }),
+    (1, |_| Action::Rebalance),
+    (5, |g| Action::Restart { broker: g.broker(), kills: g.random.chance(50), seconds: g.seconds() / 3 }),
+];
+
+struct Generator {
+    random: Random,
+    brokers: usize,
+    topics: Vec<Topic>,
+    /// The topic and the broker that most steps of this round concern, so that the steps meet.
+    focus: (Topic, Broker),
+    steps: Vec<Step>,
+}
+
+impl History {
+    pub fn random(seed: u64, rounds: usize) -> Self {
+        let mut generator = Generator::new(seed);
+        generator.history(rounds);
+
+        let (brokers, steps) = (generator.brokers, generator.steps);
+        let syncs =
+            steps.contains(&Step::Accident(Accident::PowerFailsEverywhere)) || generator.random.once_in(20);
+        Self { setup: Setup { seed, brokers, syncs }, steps }
+    }
+}
+
+impl Generator {
+    fn new(seed: u64) -> Self {
+        let mut random = Random::new(seed);
+        let brokers = random.pick(&[3, 3, 4]);
+        Self { random, brokers, topics: Vec::new(), focus: (Topic(0), 1), steps: Vec::new() }
+    }
+
+    fn history(&mut self, rounds: usize) {
+        for _ in 0..self.random.between(2, 4) {
+            let creation = self.creation();
+            self.steps.push(Step::Operator(creation));
+        }
+        let (early, mut late): (Vec<_>, Vec<_>) =
+            self.clients().into_iter().map(Step::Start).partition(|_| self.random.chance(75));
+        self.steps.extend(early);
+
+        let (accidents, actions) = (self.subset(ACCIDENTS), self.subset(ACTIONS));
+        for _ in 0..rounds {
+            self.focus = (self.random.pick(&self.topics), 1 + self.index(self.brokers));
+            let accident = self.random.pick(&accidents)(self);
+            self.before(&accident);
+            self.steps.push(Step::Accident(accident));
+            self.steps.append(&mut late);
+            for _ in 0..self.random.between(1, 3) {
+                self.wait();
+                let action = self.random.pick(&actions)(self);
+                self.steps.push(Step::Operator(action));
+            }
+            self.wait();
+            self.steps.push(Step::Heal);
+        }
+    }
+
+    /// Half of the kinds, each as often as its weight says. A history with few kinds repeats and combines
+    /// them, which one with all kinds would hardly do.
+    fn subset<T>(&mut self, kinds: &[(usize, Maker<T>)]) -> Vec<Maker<T>> {
+        let sure = self.index(kinds.len());
+        let chosen = kinds.iter().enumerate().filter(|(index, _)| *index == sure || self.random.chance(50));
+        chosen.flat_map(|(_, &(weight, make))| vec![make; weight]).collect()
+    }
+
+    fn clients(&mut self) -> Vec<Client> {
+        let mut clients = vec![
+            Client::Transactions { protocol: Protocol::Old, seconds: self.random.pick(&[1, 1, 5, 30]) },
+            Client::Transactions { protocol: Protocol::New, seconds: self.random.pick(&[1, 5, 30]) },
+            Client::ConsumerGroup,
+            Client::ShareGroup(self.topic()),
+        ];
+        for &topic in &self.topics {
+            clients.push(Client::Producer { topic, acks: self.random.pick(&[1, 1, -1]) });
+            clients.push(Client::SlowReader { topic, is_read_committed: self.random.chance(50) });
+        }
+        clients.retain(|_| self.random.chance(65));
+        clients
+    }
+
+    /// Lets the clients write something that the accident can harm, and takes the snapshot that it needs.
+    fn before(&mut self, accident: &Accident) {
+        self.steps.push(Step::Wait(self.random.between(3, 20)));
+        let machine = match accident {
+            Accident::DiskRestored { broker, .. } => *broker,
+            Accident::EtcdRestored => ETCD,
+            _ => return,
+        };
+        self.steps.extend([Step::Snapshot(machine), Step::Wait(self.random.between(3, 20))]);
+    }
+
+    fn wait(&mut self) {
+        let seconds = self.seconds();
+        self.steps.extend((seconds > 0).then_some(Step::Wait(seconds)));
+    }
+
+    /// A time before or after the limits that matter: the timeout of links, the lease, and the lag of
+    /// followers.
+    fn seconds(&mut self) -> u64 {
+        self.random.pick(&[0, 0, 0, 1, 1, 2, 3, 5, 8, 12, 20, 35])
+    }
+
+    fn index(&mut self, count: usize) -> usize {
+        self.random.below(count as u64) as usize
+    }
+
+    fn topic(&mut self) -> Topic {
+        if self.random.chance(70) { self.focus.0 } else { self.random.pick(&self.topics) }
+    }
+
+    fn last_deleted(&mut self) -> Topic {
+        let deleted = self.steps.iter().rev().find_map(|step| match step {
+            Step::Operator(Action::Delete(topic)) => Some(*topic),
+            _ => None,
+        });
+        deleted.unwrap_or_else(|| {
+            let topic = self.topic();
+            self.steps.push(Step::Operator(Action::Delete(topic)));
+            self.wait();
+            topic
+        })
+    }
+
+    fn broker(&mut self) -> Broker {
+        if self.random.chance(40) { self.focus.1 } else { 1 + self.index(self.brokers) }
+    }
+
+    /// One to three brokers, in a random order.
+    fn some_brokers(&mut self) -> Vec<Broker> {
+        let mut left: Vec<Broker> = (1..=self.brokers).collect();
+        (0..self.random.between(1, 3)).map(|_| left.remove(self.index(left.len()))).collect()
+    }
+
+    fn outage(&mut self) -> Outage {
+        self.random.pick(&[Outage::Stopped, Outage::Killed, Outage::AllStopped])
+    }
+
+    fn any_outage(&mut self) -> Outage {
+        if self.random.chance(35) { Outage::Nobody } else { self.outage() }
+    }
+
+    fn creation(&mut self) -> Action {
+        use TopicKind::{Compacted, LogAppendTime, Plain, Tiered};
+
+        let topic = Topic(self.topics.len() as u8);
+        self.topics.push(topic);
+        let replicas = self.random.pick(&[1, 2, 3, 3, 3]);
+        let settings = TopicSettings {
+            kind: self.random.pick(&[Plain, Plain, LogAppendTime, Compacted, Compacted, Tiered]),
+            replicas,
+            min_isr: self.random.pick(&[1, 2, 2]).min(replicas),
+            segment_bytes: self.random.pick(&[2_000, 8_000, 8_000, 1 << 20]),
+            has_transactions: replicas > 1 && self.random.chance(60),
+        };
+        Action::Create { topic, settings }
+    }
+
+    fn file_damage(&mut self) -> Accident {
+        let ending = self.random.pick(&[".log", ".log", ".log", ".log", "index", ".snapshot", ""]).to_owned();
+        let faults = if ending == ".log" { FileFault::of_segment() } else { FileFault::OF_ANY_FILE.to_vec() };
+        Accident::FileDamaged {
+            topic: self.topic(),
+            replica: self.index(3),
+            ending,
+            file: self.index(100),
+            fault: self.random.pick(&faults),
+            outage: self.any_outage(),
+        }
+    }
+
+    fn link_fault(&mut self) -> Accident {
+        use LinkFault::{Cut, Inbound, Outbound, Proxy, Resets, Slow};
+
+        let from = self.broker();
+        let peers: Vec<Broker> = (1..=self.brokers).filter(|peer| *peer != from).collect();
+        let to = match self.index(5) {
+            0 | 1 => vec![self.random.pick(&peers)],
+            2 => peers,
+            3 => vec![ETCD],
+            _ => [peers, vec![ETCD]].concat(),
+        };
+        Accident::Links {
+            from,
+            to,
+            fault: self.random.pick(&[Cut, Cut, Outbound, Inbound, Proxy, Slow, Resets]),
+        }
+    }
+}
+
+/// The names of all kinds of accidents, and of actions.
+pub fn kinds() -> (Vec<String>, Vec<String>) {
+    fn names<T: serde::Serialize>(kinds: &[(usize, Maker<T>)]) -> Vec<String> {
+        kinds
+            .iter()
+            .map(|(_, make)| name_of(&make(&mut Generator { topics: vec![Topic(0)], ..Generator::new(0) })))
+            .collect()
+    }
+    (names(ACCIDENTS), names(ACTIONS))
+}

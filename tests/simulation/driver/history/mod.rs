@@ -1,0 +1,312 @@
+//! A history: the settings of a cluster, and the steps that happen to it.
+//!
+//! Its text has the settings in the first line and one step in each further line, all in JSON. Any steps can
+//! be left out, and the rest is still a history: a step that has lost its topic does nothing.
+
+mod generate;
+
+use std::fmt;
+use std::str::FromStr;
+
+pub use generate::kinds;
+use serde::{Deserialize, Serialize};
+use support::FileFault;
+
+/// The id of a broker, which is also the number of its machine.
+pub type Broker = usize;
+
+#[derive(Debug, Clone, PartialEq)]
+pub struct History {
+    pub setup: Setup,
+    pub steps: Vec<Step>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Setup {
+    /// The seed of the schedule, and of what the clients send.
+    pub seed: u64,
+    pub brokers: usize,
+    /// Whether the brokers sync each record before it is acknowledged.
+    pub syncs: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Step {
+    /// The clients work for this many seconds.
+    Wait(u64),
+    /// A client starts, and works until the history ends.
+    Start(Client),
+    /// A copy of this machine's disk is taken, which a later accident may put back.
+    Snapshot(usize),
+    /// An accident begins. If another one lasts, that one is healed first.
+    Accident(Accident),
+    Operator(Action),
+    /// The accident ends, the operator follows the advice of health, and every replica is read. The history
+    /// also ends like this.
+    Heal,
+}
+
+/// A topic, which has one partition. Its name is `t` and this number.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
+pub struct Topic(pub u8);
+
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct TopicSettings {
+    pub kind: TopicKind,
+    pub replicas: usize,
+    pub min_isr: usize,
+    pub segment_bytes: u32,
+    /// Whether transactions write to the topic. Such a topic always has two replicas or more, because the
+    /// loss of a marker may change the result of a transaction.
+    pub has_transactions: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum TopicKind {
+    Plain,
+    LogAppendTime,
+    Compacted,
+    Tiered,
+}
+
+/// The clients beside the idempotent producer and the reader that each topic has.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Client {
+    /// A producer that never repeats a batch.
+    Producer {
+        topic: Topic,
+        acks: i16,
+    },
+    /// A reader that keeps falling behind, and begins again at the start from time to time.
+    SlowReader {
+        topic: Topic,
+        is_read_committed: bool,
+    },
+    /// A transactional producer. Each of its transactions stays open for up to `seconds`.
+    Transactions {
+        protocol: Protocol,
+        seconds: u64,
+    },
+    ConsumerGroup,
+    ShareGroup(Topic),
+}
+
+/// The protocol of transactions before KIP-890, or since.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Protocol {
+    Old,
+    New,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Accident {
+    Killed(Broker),
+    KilledAtFileOperation {
+        broker: Broker,
+        nth: u32,
+    },
+    Stopped(Broker),
+    Paused(Broker),
+    AllKilled,
+    PowerFails(Broker),
+    PowerFailsEverywhere,
+    ClockJumps {
+        broker: Broker,
+        seconds: i64,
+    },
+
+    /// Other files take the free space.
+    DiskFull(Broker),
+    /// A producer fills the disks of a new topic with this many replicas.
+    RecordsFillDisks {
+        replicas: usize,
+    },
+    DiskSlow(Broker),
+    DiskHangs(Broker),
+    /// The disk returns errors, and is replaced in the end.
+    DiskFails(Broker),
+    DiskEmptied {
+        broker: Broker,
+        outage: Outage,
+    },
+    /// The disk goes back to its last [`Step::Snapshot`].
+    DiskRestored {
+        broker: Broker,
+        outage: Outage,
+    },
+    /// `replica` counts through the topic's replicas.
+    FolderRemoved {
+        topic: Topic,
+        replica: usize,
+        outage: Outage,
+    },
+    /// `file` counts through the files of that replica whose names end with `ending`.
+    FileDamaged {
+        topic: Topic,
+        replica: usize,
+        ending: String,
+        file: usize,
+        fault: FileFault,
+        outage: Outage,
+    },
+
+    /// The links from a machine to some others are faulty.
+    Links {
+        from: usize,
+        to: Vec<usize>,
+        fault: LinkFault,
+    },
+
+    EtcdKilled,
+    EtcdPaused,
+    EtcdEmptied,
+    /// etcd goes back to its last [`Step::Snapshot`].
+    EtcdRestored,
+    BucketHangs,
+    BucketFails,
+}
+
+/// Who does not run at the moment when a broker's files are changed. All run again right afterwards.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Outage {
+    Nobody,
+    Stopped,
+    Killed,
+    /// All brokers are stopped, and that broker is the last one.
+    AllStopped,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkFault {
+    /// Packets are lost in both directions.
+    Cut,
+    /// Only the packets from the first machine are lost.
+    Outbound,
+    /// Only the packets to the first machine are lost.
+    Inbound,
+    /// A proxy accepts connections and bytes, and forwards them only after the fault.
+    Proxy,
+    /// A round trip takes a second.
+    Slow,
+    /// Connections are reset every few seconds.
+    Resets,
+}
+
+#[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case", deny_unknown_fields)]
+pub enum Action {
+    Create {
+        topic: Topic,
+        settings: TopicSettings,
+    },
+    Alter {
+        topic: Topic,
+        min_isr: usize,
+    },
+    /// Deletes all records but the last `keep`.
+    Trim {
+        topic: Topic,
+        keep: i64,
+    },
+    Delete(Topic),
+    Undelete(Topic),
+    Reassign {
+        topic: Topic,
+        to: Vec<Broker>,
+    },
+    /// Lets the command choose the replicas.
+    ChangeReplicationFactor {
+        topic: Topic,
+        replicas: usize,
+    },
+    Elect,
+    Drain {
+        broker: Broker,
+        moves_replicas: bool,
+    },
+    Rebalance,
+    Restart {
+        broker: Broker,
+        kills: bool,
+        seconds: u64,
+    },
+}
+
+impl History {
+    pub fn accidents(&self) -> impl Iterator<Item = &Accident> {
+        self.steps.iter().filter_map(|step| match step {
+            Step::Accident(accident) => Some(accident),
+            _ => None,
+        })
+    }
+
+    pub fn has_tiered_topic(&self) -> bool {
+        self.steps.iter().any(|step| {
+            matches!(step, Step::Operator(Action::Create { settings, .. }) if settings.kind == TopicKind::Tiered)
+        })
+    }
+}
+
+/// The name of an accident or an action, without its details.
+pub fn name_of(variant: &impl Serialize) -> String {
+    json(variant).split('"').nth(1).expect("a variant has a name").to_owned()
+}
+
+pub fn json(value: &impl Serialize) -> String {
+    serde_json::to_string(value).expect("the value has a form in JSON")
+}
+
+impl fmt::Display for Topic {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "t{}", self.0)
+    }
+}
+
+impl fmt::Display for History {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        writeln!(f, "{}", json(&self.setup))?;
+        self.steps.iter().try_for_each(|step| writeln!(f, "{}", json(step)))
+    }
+}
+
+impl FromStr for History {
+    type Err = String;
+
+    /// Skips empty lines, and comments that begin with `#`.
+    fn from_str(text: &str) -> Result<Self, String> {
+        fn parse<T: for<'a> Deserialize<'a>>(line: &str) -> Result<T, String> {
+            serde_json::from_str(line).map_err(|error| format!("{line}: {error}"))
+        }
+        let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
+        let setup = parse(lines.next().ok_or("the history is empty")?)?;
+        Ok(Self { setup, steps: lines.map(parse).collect::<Result<_, _>>()? })
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn printed_history_is_read_as_it_was() {
+        for seed in 0..200 {
+            let history = History::random(seed, 3);
+            assert_eq!(format!("# a comment\n\n{history}").parse(), Ok(history));
+        }
+    }
+
+    #[test]
+    fn error_shows_the_wrong_step() {
+        let error = format!("{}{{\"wiat\":3}}", History::random(1, 1)).parse::<History>().unwrap_err();
+        assert!(error.starts_with("{\"wiat\":3}: unknown variant"), "{error}");
+    }
+}

@@ -1,0 +1,301 @@
+//! How each accident begins, and the repair that the manual names for it.
+
+use std::fs;
+use std::io;
+use std::path::PathBuf;
+
+use ketcd_protocol::records::{BatchBuilder, NewRecord};
+use libc::{SIGKILL, SIGTERM};
+use world::{ETCD, SECOND, Volume};
+
+use super::Operator;
+use crate::clients::{Connections, GROUP, OLD_PRODUCE, Pace, produce_request, succeeded};
+use crate::cluster::{Disk, address};
+use crate::history::{Accident, Broker, Outage, Topic};
+use crate::journal::{note, now, pause, wall_clock};
+
+/// The topic with which a producer fills disks. The ledger does not know its records.
+const FLOOD: &str = "flood";
+
+impl Operator {
+    pub(super) async fn cause(&self, accident: &Accident) -> io::Result<()> {
+        let cluster = self.cluster;
+        self.change_trouble(|trouble| {
+            trouble.brokers.extend(self.victims(accident));
+            trouble.etcd = is_of_etcd(accident);
+            trouble.bucket = matches!(accident, Accident::BucketHangs | Accident::BucketFails);
+        });
+        match *accident {
+            Accident::Killed(broker) => cluster.stop([broker], SIGKILL).await,
+            Accident::KilledAtFileOperation { broker, nth } => {
+                self.change_process(broker, |process| process.file_operations_left = nth);
+            }
+            Accident::Stopped(broker) => cluster.stop([broker], SIGTERM).await,
+            Accident::Paused(broker) => self.change_process(broker, |process| process.is_paused = true),
+            Accident::AllKilled => cluster.stop(cluster.brokers(), SIGKILL).await,
+            Accident::PowerFails(broker) => self.fail_power(&[broker]).await?,
+            Accident::PowerFailsEverywhere => self.fail_power(&Vec::from_iter(cluster.brokers())).await?,
+            Accident::ClockJumps { broker, seconds } => self.set_clock(broker, seconds),
+
+            Accident::DiskFull(broker) => Disk(broker).leave_free(1 << 20)?,
+            Accident::RecordsFillDisks { replicas } => self.flood(replicas).await?,
+            Accident::DiskSlow(broker) => set_disk(broker, Volume::Slow),
+            Accident::DiskHangs(broker) => set_disk(broker, Volume::Hangs),
+            Accident::DiskFails(broker) => {
+                self.expose(broker, None).await;
+                set_disk(broker, Volume::Fails);
+            }
+            Accident::DiskEmptied { broker, outage } => {
+                self.change_files(broker, None, outage, || Disk(broker).empty()).await?;
+            }
+            Accident::DiskRestored { broker, outage } if Disk(broker).has_snapshot() => {
+                self.change_files(broker, None, outage, || Disk(broker).restore_snapshot()).await?;
+            }
+            Accident::DiskRestored { .. } => {}
+            Accident::FolderRemoved { topic, replica, outage } => {
+                let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
+                let folder = Disk(broker).folder_of(topic);
+                let remove = || if folder.exists() { fs::remove_dir_all(&folder) } else { Ok(()) };
+                self.change_files(broker, Some(topic), outage, remove).await?;
+            }
+            Accident::FileDamaged { topic, replica, ref ending, file, fault, outage } => {
+                let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
+                let damage = || {
+                    let files = used_files(broker, topic, ending);
+                    if let Some(path) = files.get(file % files.len().max(1)) {
+                        note(format_args!("{} is damaged, of {} such files", path.display(), files.len()));
+                        fault.apply(path);
+                    }
+                    Ok(())
+                };
+                self.change_files(broker, Some(topic), outage, damage).await?;
+            }
+
+            Accident::Links { from, ref to, fault } => {
+                to.iter().for_each(|to| cluster.relay.break_link(from, *to, fault));
+            }
+
+            Accident::EtcdKilled => cluster.stop([ETCD], SIGKILL).await,
+            Accident::EtcdPaused => self.change_process(ETCD, |process| process.is_paused = true),
+            Accident::EtcdEmptied => self.replace_etcd(Disk::empty).await?,
+            Accident::EtcdRestored if Disk(ETCD).has_snapshot() => {
+                self.replace_etcd(Disk::restore_snapshot).await?
+            }
+            Accident::EtcdRestored => {}
+            Accident::BucketHangs => world::with(|world| world.bucket = Volume::Hangs),
+            Accident::BucketFails => world::with(|world| world.bucket = Volume::Fails),
+        }
+        Ok(())
+    }
+
+    /// Ends an accident, and starts the servers that do not run.
+    pub(super) async fn repair(&self, accident: &Accident) -> io::Result<()> {
+        let cluster = self.cluster;
+        match *accident {
+            Accident::KilledAtFileOperation { broker, .. } => cluster.stop([broker], SIGKILL).await,
+            Accident::Paused(broker) => self.change_process(broker, |process| process.is_paused = false),
+            Accident::ClockJumps { broker, .. } => self.set_clock(broker, 0),
+            Accident::DiskFull(broker) => Disk(broker).grow()?,
+            Accident::RecordsFillDisks { .. } => self.trim_flood().await?,
+            Accident::DiskSlow(broker) | Accident::DiskHangs(broker) => set_disk(broker, Volume::Works),
+            Accident::DiskFails(broker) => {
+                self.expose(broker, None).await;
+                cluster.stop([broker], SIGTERM).await;
+                Disk(broker).empty()?;
+                set_disk(broker, Volume::Works);
+            }
+            Accident::Links { .. } => cluster.relay.mend(),
+            Accident::EtcdPaused => self.change_process(ETCD, |process| process.is_paused = false),
+            Accident::EtcdEmptied => self.restore_metadata("").await,
+            Accident::EtcdRestored => self.restore_metadata("--replace").await,
+            Accident::BucketHangs | Accident::BucketFails => {
+                world::with(|world| world.bucket = Volume::Works)
+            }
+            _ => {}
+        }
+        for machine in [ETCD].into_iter().chain(cluster.brokers()) {
+            // A broker gives up its start if it lacks etcd or its disk for a while.
+            if cluster.process(machine).is_some_and(|process| process.status().is_some()) {
+                cluster.stop([machine], SIGKILL).await;
+            }
+            cluster.start(machine);
+        }
+        Ok(())
+    }
+
+    /// The brokers that cannot serve while an accident lasts.
+    fn victims(&self, accident: &Accident) -> Vec<Broker> {
+        match *accident {
+            Accident::Killed(broker)
+            | Accident::KilledAtFileOperation { broker, .. }
+            | Accident::Stopped(broker)
+            | Accident::Paused(broker)
+            | Accident::PowerFails(broker)
+            | Accident::DiskFull(broker)
+            | Accident::DiskSlow(broker)
+            | Accident::DiskHangs(broker)
+            | Accident::DiskFails(broker)
+            | Accident::Links { from: broker, .. } => vec![broker],
+            Accident::AllKilled | Accident::PowerFailsEverywhere => self.cluster.brokers().collect(),
+            Accident::RecordsFillDisks { replicas } => (1..=replicas).collect(),
+            _ => Vec::new(),
+        }
+    }
+
+    fn change_process(&self, machine: usize, change: impl FnOnce(&mut world::Process)) {
+        self.cluster.process(machine).expect("each server runs when an accident begins").change(change);
+    }
+
+    fn set_clock(&self, broker: Broker, seconds: i64) {
+        /// A jump of the time counts only after it has lasted for a while (rule S15).
+        const SETTLING_MS: i64 = 30_000;
+
+        world::with(|world| world.machines[broker].clock_error = seconds * SECOND);
+        self.clients.clocks_settle_at.set(wall_clock().as_millis() as i64 + SETTLING_MS);
+    }
+
+    async fn fail_power(&self, brokers: &[Broker]) -> io::Result<()> {
+        if !self.cluster.setup.syncs {
+            for &broker in brokers {
+                self.expose(broker, None).await;
+            }
+        }
+        self.cluster.stop(brokers.iter().copied(), SIGKILL).await;
+        brokers.iter().try_for_each(|broker| self.clients.random(|random| Disk(*broker).lose_power(random)))
+    }
+
+    /// Changes the files of one topic of a broker, or of all its topics, during an outage.
+    async fn change_files(
+        &self,
+        broker: Broker,
+        topic: Option<Topic>,
+        outage: Outage,
+        change: impl FnOnce() -> io::Result<()>,
+    ) -> io::Result<()> {
+        let cluster = self.cluster;
+        if outage == Outage::AllStopped {
+            // Otherwise the last broker could accept records of which no other copy survives.
+            self.clients.pace.set(Pace::Held);
+            pause(3000).await;
+            for other in cluster.brokers().filter(|other| *other != broker) {
+                cluster.stop([other], SIGTERM).await;
+            }
+        }
+        self.expose(broker, topic).await;
+        match outage {
+            Outage::Nobody => {}
+            Outage::Killed => cluster.stop([broker], SIGKILL).await,
+            Outage::Stopped | Outage::AllStopped => cluster.stop([broker], SIGTERM).await,
+        }
+        change()?;
+        Disk(broker).sync()?;
+
+        cluster.start(broker);
+        for other in cluster.brokers() {
+            pause(self.clients.random(|random| random.pick(&[0, 100, 3000]))).await;
+            cluster.start(other);
+        }
+        self.clients.pace.set(Pace::Usual);
+        self.change_trouble(|_| ());
+        Ok(())
+    }
+
+    /// Tells the ledger which topics have their only replica on a broker whose files are harmed.
+    async fn expose(&self, broker: Broker, only: Option<Topic>) {
+        let _ = self.look().await;
+        let topics: Vec<Topic> = self.clients.topics.borrow().keys().copied().collect();
+        for topic in topics.into_iter().filter(|topic| only.is_none_or(|only| only == *topic)) {
+            if self.replicas(topic).is_some_and(|replicas| replicas == [broker]) {
+                let commits = self.clients.commits.borrow();
+                let committed =
+                    commits.get(&(topic, GROUP.to_owned())).and_then(|commits| commits.acknowledged());
+                note(format_args!("{topic} has no other copy, and its group has committed {committed:?}"));
+                self.clients.ledger.borrow_mut().expose(topic, committed.unwrap_or(0));
+            }
+        }
+    }
+
+    async fn replica(&self, topic: Topic, number: usize) -> Option<Broker> {
+        self.look().await.ok()?;
+        let replicas = self.replicas(topic).filter(|_| self.clients.is_live(topic))?;
+        Some(replicas[number % replicas.len()])
+    }
+
+    /// Lets a producer fill the disks of the first brokers.
+    async fn flood(&self, replicas: usize) -> io::Result<()> {
+        const ROOM_BYTES: u64 = 64 << 20;
+        let brokers: Vec<String> = (1..=replicas).map(|broker| broker.to_string()).collect();
+        let options = "-p 1 -r 1 -c min.insync.replicas=1 -c segment.bytes=2097152";
+        self.insist(&format!("topic create {FLOOD} {options} --if-not-exists")).await;
+        self.insist(&format!("topic reassign {FLOOD} 0={} --wait", brokers.join(","))).await;
+        (1..=replicas).try_for_each(|broker| Disk(broker).leave_free(ROOM_BYTES))?;
+
+        let mut builder = BatchBuilder::new();
+        let (timestamp, value) = (wall_clock().as_millis() as i64, vec![0; 500_000]);
+        builder.push(NewRecord { timestamp, key: None, value: Some(&value), headers: &[] }).expect("it fits");
+        let request = produce_request(FLOOD, builder.build());
+
+        let mut connections = Connections::new(self.clients);
+        let mut written_at = now();
+        while (now() - written_at).as_secs() < 3 {
+            let leader =
+                self.clients.view.borrow().partitions.get(FLOOD).and_then(|partition| partition.leader);
+            let response = connections.call(leader.unwrap_or(1), &request, OLD_PRODUCE).await;
+            match response
+                .and_then(|response| succeeded(response.responses[0].partition_responses[0].error_code))
+            {
+                Ok(()) => written_at = now(),
+                Err(_) => connections.back_off().await,
+            }
+        }
+        Ok(())
+    }
+
+    /// Makes room with a trim alone. The disks grow only when no broker reports a full one any more.
+    async fn trim_flood(&self) -> io::Result<()> {
+        self.insist(&format!("topic trim {FLOOD} --before end --yes")).await;
+        self.until_no_disk_is_full().await;
+        self.cluster.brokers().try_for_each(|broker| Disk(broker).grow())?;
+        self.insist(&format!("topic delete {FLOOD} --now --if-exists --yes")).await;
+        Ok(())
+    }
+
+    async fn replace_etcd(&self, change: fn(Disk) -> io::Result<()>) -> io::Result<()> {
+        // The brokers' copies of the metadata may be a few seconds old.
+        pause(10_000).await;
+        self.cluster.stop([ETCD], SIGKILL).await;
+        change(Disk(ETCD))?;
+        self.cluster.start(ETCD);
+        Ok(())
+    }
+
+    /// Writes the newest of the brokers' copies of the metadata to etcd.
+    async fn restore_metadata(&self, options: &str) {
+        let copies: Vec<String> =
+            self.cluster.brokers().map(|broker| Disk(broker).data().display().to_string()).collect();
+        let take_over = if self.cluster.has_bucket { "--take-over" } else { "" };
+        let (copies, etcd) = (copies.join(" "), address(ETCD));
+        let words =
+            format!("meta restore {copies} {options} {take_over} --yes --etcd http://{etcd} --cluster ketcd");
+        self.repeat(&words, async || self.cluster.run(&words).await, || true).await;
+    }
+}
+
+const fn is_of_etcd(accident: &Accident) -> bool {
+    matches!(
+        accident,
+        Accident::EtcdKilled | Accident::EtcdPaused | Accident::EtcdEmptied | Accident::EtcdRestored
+    )
+}
+
+fn set_disk(broker: Broker, volume: Volume) {
+    world::with(|world| world.machines[broker].disk = volume);
+}
+
+/// The files of a replica that have this ending and some content, in the order of their names.
+fn used_files(broker: Broker, topic: Topic, ending: &str) -> Vec<PathBuf> {
+    let folder = Disk(broker).folder_of(topic);
+    let names = world::synced::present_names(&folder).unwrap_or_default().into_keys();
+    let paths = names.filter(|name| name.ends_with(ending)).map(|name| folder.join(name));
+    paths.filter(|path| fs::read(path).is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0))).collect()
+}

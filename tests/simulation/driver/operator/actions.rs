@@ -1,0 +1,212 @@
+//! What the operator does, with the program's own commands.
+
+use std::time::Duration;
+
+use libc::{SIGKILL, SIGTERM};
+
+use super::Operator;
+use crate::checker::Rule;
+use crate::cluster::Output;
+use crate::history::{Accident, Action, Broker, Topic, TopicKind, TopicSettings};
+use crate::journal::{fail, now, pause};
+
+/// How long a command may keep failing although the cluster could serve it.
+const PATIENCE: Duration = Duration::from_secs(60);
+
+impl Operator {
+    /// Returns whether the action was tried. It is not if it has lost its topic, or if the manual forbids it.
+    pub(super) async fn act(&self, action: &Action) -> bool {
+        let clients = self.clients;
+        match *action {
+            Action::Create { topic, .. } if clients.topic(topic).is_some() => return false,
+            Action::Undelete(topic) if !self.can_undelete(topic) => return false,
+            Action::Alter { topic, .. }
+            | Action::Trim { topic, .. }
+            | Action::Delete(topic)
+            | Action::Reassign { topic, .. }
+            | Action::ChangeReplicationFactor { topic, .. }
+                if !clients.is_live(topic) =>
+            {
+                return false;
+            }
+
+            Action::Create { topic, settings } => {
+                if self.complete(action, &creation(topic, settings)).await {
+                    clients.add_topic(topic, settings);
+                }
+            }
+            Action::Alter { topic, min_isr } => self.set_min_isr(topic, min_isr).await,
+            Action::Trim { topic, keep } => return self.trim(topic, keep).await,
+            Action::Delete(topic) => {
+                clients.set_deleted(topic, true);
+                self.complete(action, &format!("topic delete {topic} --if-exists --yes")).await;
+            }
+            Action::Undelete(topic) => self.undelete(topic).await,
+            Action::Reassign { topic, ref to } => {
+                let brokers: Vec<String> = to.iter().map(Broker::to_string).collect();
+                return self.reassign(topic, to.len(), &format!("0={}", brokers.join(","))).await;
+            }
+            Action::ChangeReplicationFactor { topic, replicas } => {
+                return self.change_replication_factor(topic, replicas).await;
+            }
+            Action::Elect => drop(self.cluster.ask("cluster elect").await),
+            Action::Drain { broker, moves_replicas } => {
+                self.drained.borrow_mut().insert(broker);
+                let replicas = if moves_replicas { "--replicas" } else { "" };
+                self.cluster.ask(&format!("cluster drain {broker} {replicas}")).await;
+            }
+            Action::Rebalance => drop(self.cluster.ask("cluster rebalance").await),
+            Action::Restart { broker, kills, seconds } => return self.restart(broker, kills, seconds).await,
+        }
+        true
+    }
+
+    /// Repeats what was postponed, and ends the drains.
+    pub(super) async fn finish_actions(&self) {
+        for action in self.postponed.take() {
+            match action {
+                Action::Delete(topic) => {
+                    self.insist(&format!("topic delete {topic} --if-exists --yes")).await
+                }
+                _ => drop(self.act(&action).await),
+            }
+        }
+        for broker in self.drained.take() {
+            self.insist(&format!("cluster drain {broker} --undo")).await;
+        }
+    }
+
+    /// Repeats a command until it succeeds, which it must.
+    pub(super) async fn insist(&self, words: &str) {
+        self.repeat(words, async || self.cluster.ask(words).await, || true).await;
+    }
+
+    /// Repeats a command while it fails and its success `is_owed`. Returns whether it has succeeded.
+    pub(super) async fn repeat(
+        &self,
+        words: &str,
+        run: impl AsyncFn() -> Output,
+        is_owed: impl Fn() -> bool,
+    ) -> bool {
+        let deadline = now() + PATIENCE;
+        loop {
+            let is_last = now() > deadline;
+            let output = run().await;
+            if output.succeeded || !is_owed() {
+                return output.succeeded;
+            }
+            if is_last {
+                fail(Rule::CommandFails.broken(format!("ketcd {words}: {}", output.errors.trim())));
+            }
+            pause(3000).await;
+        }
+    }
+
+    /// Runs a command that must succeed while one broker is down. If more is wrong, the action is postponed.
+    async fn complete(&self, action: &Action, words: &str) -> bool {
+        let is_done =
+            self.repeat(words, async || self.cluster.ask(words).await, || self.owes_administration()).await;
+        self.postponed.borrow_mut().extend((!is_done).then(|| action.clone()));
+        is_done
+    }
+
+    pub(super) async fn set_min_isr(&self, topic: Topic, min_isr: usize) {
+        let set = |change: &dyn Fn(usize) -> usize| {
+            let mut topics = self.clients.topics.borrow_mut();
+            topics.entry(topic).and_modify(|state| state.settings.min_isr = change(state.settings.min_isr));
+        };
+        // Until the command has succeeded, either value may apply.
+        set(&|old| old.max(min_isr));
+        let words = format!("topic alter {topic} -c min.insync.replicas={min_isr}");
+        if self.complete(&Action::Alter { topic, min_isr }, &words).await {
+            set(&|_| min_isr);
+        }
+    }
+
+    async fn trim(&self, topic: Topic, keep: i64) -> bool {
+        let ledger = &self.clients.ledger;
+        let before = ledger.borrow().latest(topic) - keep;
+        if before <= 0 || self.settings(topic).kind == TopicKind::Compacted {
+            return false;
+        }
+        ledger.borrow_mut().request_trim(topic, before);
+        let words = format!("topic trim {topic} --before {before} --yes");
+        let is_owed = || self.owes_administration() && self.owes_topic(topic);
+        if self.repeat(&words, async || self.cluster.ask(&words).await, is_owed).await {
+            ledger.borrow_mut().confirm_trim(topic, before);
+        }
+        true
+    }
+
+    /// A transaction that was open at the deletion stays open, so a topic with transactions stays deleted.
+    fn can_undelete(&self, topic: Topic) -> bool {
+        let is_deleted = self.clients.topic(topic).is_some_and(|state| state.is_deleted);
+        is_deleted
+            && !self.settings(topic).has_transactions
+            && !self.postponed.borrow().contains(&Action::Delete(topic))
+    }
+
+    /// The command may refuse, for example while the only replica is offline, or after a disk was full.
+    async fn undelete(&self, topic: Topic) {
+        if self.cluster.ask(&format!("topic undelete {topic}")).await.succeeded {
+            self.clients.set_deleted(topic, false);
+        }
+    }
+
+    /// The command chooses the replicas that stay, so it must not choose one that is down.
+    async fn change_replication_factor(&self, topic: Topic, replicas: usize) -> bool {
+        self.reassign(topic, replicas, &format!("--replication-factor {replicas}")).await
+    }
+
+    async fn reassign(&self, topic: Topic, replicas: usize, target: &str) -> bool {
+        let settings = self.settings(topic);
+        if replicas == 1 && settings.has_transactions {
+            return false;
+        }
+        if replicas < settings.min_isr {
+            self.set_min_isr(topic, replicas).await;
+        }
+        self.cluster.ask(&format!("topic reassign {topic} {target}")).await;
+        true
+    }
+
+    async fn restart(&self, broker: Broker, kills: bool, seconds: u64) -> bool {
+        // No broker can start without etcd, and a restart would end the accident of its victim.
+        let is_victim = match *self.accident.borrow() {
+            Some(Accident::Paused(victim) | Accident::KilledAtFileOperation { broker: victim, .. }) => {
+                victim == broker
+            }
+            _ => self.cluster.process(broker).is_none(),
+        };
+        if is_victim || self.trouble.borrow().etcd {
+            return false;
+        }
+        let before = self.trouble.borrow().clone();
+        self.change_trouble(|trouble| trouble.brokers.extend([broker]));
+        self.cluster.stop([broker], if kills { SIGKILL } else { SIGTERM }).await;
+        pause(seconds * 1000).await;
+        self.cluster.start(broker);
+        self.change_trouble(|trouble| *trouble = before);
+        true
+    }
+
+    pub(super) fn settings(&self, topic: Topic) -> TopicSettings {
+        self.clients.topic(topic).expect("the topic was created").settings
+    }
+}
+
+fn creation(topic: Topic, settings: TopicSettings) -> String {
+    let TopicSettings { kind, replicas, min_isr, segment_bytes, .. } = settings;
+    let of_kind = match kind {
+        TopicKind::Plain => "",
+        TopicKind::LogAppendTime => "-c message.timestamp.type=LogAppendTime",
+        TopicKind::Compacted => {
+            "-c cleanup.policy=compact -c delete.retention.ms=20000 -c min.cleanable.dirty.ratio=0.1"
+        }
+        TopicKind::Tiered => "-c remote.storage.enable=true -c local.retention.bytes=1",
+    };
+    format!(
+        "topic create {topic} --if-not-exists -p 1 -r {replicas} -c min.insync.replicas={min_isr} \
+         -c internal.segment.bytes={segment_bytes} {of_kind}"
+    )
+}

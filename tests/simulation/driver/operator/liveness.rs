@@ -1,0 +1,99 @@
+//! What the cluster owes its clients during an accident, and the task that checks it.
+
+use std::time::Duration;
+
+use super::Operator;
+use crate::checker::Rule;
+use crate::clients::{Connections, Failure, Need, Partition, Wait};
+use crate::history::{Broker, Topic, TopicKind};
+use crate::journal::{fail, now, pause};
+
+/// How long after the last failure or return of a server the clients must be served again.
+const OUTAGE_MAX: Duration = Duration::from_secs(60);
+
+/// How long clients may fail while health is good.
+const UNNOTICED_MAX: Duration = Duration::from_secs(15);
+
+impl Operator {
+    /// Checks for ever that no server exits, and that clients are served.
+    pub(super) async fn watch(&self) {
+        let mut hidden_since = None;
+        loop {
+            pause(5000).await;
+            let trouble = self.trouble.borrow().clone();
+            self.cluster.check_exits(&if trouble.etcd {
+                self.cluster.brokers().collect()
+            } else {
+                trouble.brokers
+            });
+
+            let mut waits = self.clients.waits.open();
+            waits.retain(|wait| wait.need.topic().is_none_or(|topic| self.clients.is_live(topic)));
+            let is_overdue = |wait: &&Wait| now() - wait.since.max(self.troubled_at.get()) > OUTAGE_MAX;
+            if let Some(wait) = waits.iter().filter(is_overdue).find(|wait| self.owes(wait.need)) {
+                self.health().await;
+                fail(Rule::Unavailable.broken(wait));
+            }
+            hidden_since = self.check_health_notices(waits.first(), hidden_since).await;
+        }
+    }
+
+    /// Returns since when health has been good although the oldest operation of the clients fails.
+    async fn check_health_notices(&self, oldest: Option<&Wait>, since: Option<Duration>) -> Option<Duration> {
+        let wait = oldest.filter(|wait| now() - wait.since > UNNOTICED_MAX)?;
+        if !self.health().await.is_some_and(|health| health.healthy) {
+            return None;
+        }
+        let since = since.filter(|since| *since > wait.since).unwrap_or_else(now);
+        let still_waits = self.clients.waits.open().first().is_some_and(|first| first.since == wait.since);
+        if still_waits && now() - since > UNNOTICED_MAX {
+            fail(Rule::HealthHidesFailure.broken(wait));
+        }
+        Some(since)
+    }
+
+    fn owes(&self, need: Need) -> bool {
+        let mut transactional =
+            self.clients.live_topics().into_iter().filter(|topic| self.settings(*topic).has_transactions);
+        self.owes_administration()
+            && match need {
+                Need::InternalTopics => true,
+                Need::Topic(topic) => self.owes_topic(topic),
+                Need::Transaction(_) => transactional.all(|topic| self.owes_topic(topic)),
+            }
+    }
+
+    /// Whether etcd and all brokers but one work, which is also enough for the internal topics.
+    pub(super) fn owes_administration(&self) -> bool {
+        let trouble = self.trouble.borrow();
+        !trouble.etcd && trouble.brokers.len() <= 1
+    }
+
+    /// Whether a topic has as many working replicas as its writes need, and its records are within reach.
+    pub(super) fn owes_topic(&self, topic: Topic) -> bool {
+        let (trouble, settings) = (self.trouble.borrow(), self.settings(topic));
+        let replicas = self.replicas(topic).unwrap_or_default();
+        let working = replicas.iter().filter(|broker| !trouble.brokers.contains(broker)).count();
+        let lacks_bucket = trouble.bucket && settings.kind == TopicKind::Tiered;
+        working >= settings.min_isr.min(replicas.len())
+            && !lacks_bucket
+            && !self.clients.ledger.borrow().is_exposed(topic)
+    }
+
+    /// The replicas of a topic, as the clients have last seen them.
+    pub(super) fn replicas(&self, topic: Topic) -> Option<Vec<Broker>> {
+        Some(self.clients.view.borrow().partitions.get(&topic.to_string())?.replicas.clone())
+    }
+
+    /// All partitions according to some broker that answers.
+    pub(super) async fn look(&self) -> Result<Vec<Partition>, Failure> {
+        let mut connections = Connections::new(self.clients);
+        let mut result = connections.refresh().await;
+        for _ in 0..20 {
+            if result.is_err() {
+                result = connections.refresh().await;
+            }
+        }
+        result
+    }
+}

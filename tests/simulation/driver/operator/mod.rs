@@ -1,0 +1,122 @@
+//! Plays the steps of a history: it causes the accidents, acts as the operator, and checks that the cluster
+//! serves and heals.
+
+mod accidents;
+mod actions;
+mod audit;
+mod health;
+mod liveness;
+
+use std::cell::{Cell, RefCell};
+use std::collections::BTreeSet;
+use std::io;
+use std::time::Duration;
+
+use tokio::task::spawn_local;
+
+use crate::clients::{Clients, Connections, begin_at_earliest};
+use crate::cluster::{Cluster, Disk};
+use crate::history::{Accident, Action, Broker, History, Step, json, name_of};
+use crate::journal::{note, note_meeting, now, pause};
+
+pub struct Operator {
+    cluster: &'static Cluster,
+    clients: &'static Clients,
+    /// The accident that has not healed yet.
+    accident: RefCell<Option<Accident>>,
+    trouble: RefCell<Trouble>,
+    /// When `trouble` has last changed.
+    troubled_at: Cell<Duration>,
+    /// The commands that could not succeed during the accident, and are repeated after it.
+    postponed: RefCell<Vec<Action>>,
+    drained: RefCell<BTreeSet<Broker>>,
+    /// Whether health has reported lost records since the accident began.
+    has_seen_loss: Cell<bool>,
+}
+
+/// The servers from which nothing can be expected at present.
+#[derive(Debug, Clone, Default)]
+struct Trouble {
+    brokers: BTreeSet<Broker>,
+    etcd: bool,
+    bucket: bool,
+}
+
+/// Plays a history. It returns only if no rule is broken.
+pub async fn play(history: &History, log_level: String) -> io::Result<()> {
+    let cluster = Box::leak(Box::new(Cluster::new(history, log_level)));
+    let clients = Box::leak(Box::new(Clients::new(history.setup.brokers, history.setup.seed)));
+    let operator: &Operator = Box::leak(Box::new(Operator {
+        cluster,
+        clients,
+        accident: RefCell::default(),
+        trouble: RefCell::default(),
+        troubled_at: Cell::default(),
+        postponed: RefCell::default(),
+        drained: RefCell::default(),
+        has_seen_loss: Cell::default(),
+    }));
+
+    operator.cluster.boot(history).await?;
+    spawn_local(operator.watch());
+    operator.settle().await;
+    operator.configure_groups().await;
+    for step in &history.steps {
+        operator.take(step).await?;
+    }
+    if history.steps.last() != Some(&Step::Heal) {
+        operator.take(&Step::Heal).await?;
+    }
+    Ok(())
+}
+
+impl Operator {
+    async fn take(&self, step: &Step) -> io::Result<()> {
+        note(format_args!("=== {}", json(step)));
+        match step {
+            Step::Wait(seconds) => pause(seconds * 1000).await,
+            Step::Start(client) => self.clients.start(*client),
+            Step::Snapshot(machine) => Disk(*machine).take_snapshot()?,
+            Step::Accident(accident) => {
+                if self.accident.borrow().is_some() {
+                    self.heal().await?;
+                }
+                self.accident.replace(Some(accident.clone()));
+                self.cause(accident).await?;
+            }
+            Step::Operator(action) => {
+                let is_done = self.act(action).await;
+                if let Some(accident) = self.accident.borrow().as_ref().filter(|_| is_done) {
+                    note_meeting(name_of(accident), name_of(action));
+                }
+            }
+            Step::Heal => self.heal().await?,
+        }
+        Ok(())
+    }
+
+    async fn heal(&self) -> io::Result<()> {
+        let accident = self.accident.borrow().clone();
+        if let Some(accident) = &accident {
+            self.repair(accident).await?;
+        }
+        self.change_trouble(|trouble| *trouble = Trouble::default());
+        self.finish_actions().await;
+        self.audit(accident.as_ref()).await;
+        self.cluster.check_panics();
+        self.accident.take();
+        Ok(())
+    }
+
+    async fn configure_groups(&self) {
+        let mut connections = Connections::new(self.clients);
+        while begin_at_earliest(&mut connections).await.is_err() {
+            connections.back_off().await;
+        }
+    }
+
+    fn change_trouble(&self, change: impl FnOnce(&mut Trouble)) {
+        change(&mut self.trouble.borrow_mut());
+        self.troubled_at.set(now());
+    }
+}

@@ -1,0 +1,171 @@
+//! Runs many histories side by side, and reports what they have covered and found.
+
+pub mod sandbox;
+mod shorten;
+mod totals;
+
+use std::fs;
+use std::io;
+use std::path::{Path, PathBuf};
+use std::sync::atomic::{AtomicU64, Ordering};
+
+use parking_lot::Mutex;
+use sandbox::Sandbox;
+use totals::Totals;
+
+use crate::checker::{Rule, Violation};
+use crate::history::History;
+use crate::journal::Outcome;
+
+#[derive(Debug, clap::Args)]
+pub struct Search {
+    /// How many histories to run
+    #[arg(long, default_value_t = 100)]
+    histories: u64,
+    /// The first seed
+    #[arg(long, default_value_t = 0)]
+    from: u64,
+    /// How many accidents each history has
+    #[arg(long, default_value_t = 2)]
+    rounds: usize,
+    /// How many failed histories to shorten
+    #[arg(long, default_value_t = 3)]
+    shorten: usize,
+    /// Run the first history twice, and fail if the schedules differ
+    #[arg(long)]
+    compare: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, clap::Args)]
+pub struct Replay {
+    /// Files with histories
+    #[arg(required = true)]
+    files: Vec<PathBuf>,
+    /// Shorten the histories that fail
+    #[arg(long)]
+    shorten: bool,
+    #[command(flatten)]
+    options: Options,
+}
+
+#[derive(Debug, clap::Args)]
+struct Options {
+    /// The folder for failed histories and for logs
+    #[arg(long, default_value = "target/simulation")]
+    results: PathBuf,
+    #[command(flatten)]
+    sandbox: Sandbox,
+}
+
+/// How many shorter forms of a failed history are tried.
+const SHORTENING_ATTEMPTS: usize = 60;
+
+impl Search {
+    /// Returns whether all histories have passed.
+    pub fn run(&self) -> io::Result<bool> {
+        let totals = Mutex::new(Totals::new());
+        on_all_cores(self.histories, |number, core| {
+            let history = History::random(self.from + number, self.rounds);
+            let mut outcome = self.options.sandbox.run(&history, core, None)?;
+            if self.compare && number == 0 {
+                self.repeat(&history, core, &mut outcome)?;
+            }
+            let failed_before = totals.lock().add(&outcome);
+            if let Some(violation) = &outcome.violation {
+                let name = format!("seed-{}", history.setup.seed);
+                self.options.report(&name, history, violation, failed_before < self.shorten, core)?;
+            }
+            Ok(())
+        })?;
+        let totals = totals.into_inner();
+        println!("{totals}");
+        Ok(totals.failed() == 0)
+    }
+
+    fn repeat(&self, history: &History, core: usize, first: &mut Outcome) -> io::Result<()> {
+        let again = self.options.sandbox.run(history, core, None)?;
+        println!(
+            "seed {} has run twice, with the schedules {:016x} and {:016x}",
+            self.from, first.hash, again.hash
+        );
+        if again.hash != first.hash {
+            first.violation.get_or_insert(Rule::SimulationFails.broken("the history does not repeat"));
+        }
+        Ok(())
+    }
+}
+
+impl Replay {
+    /// Returns whether all histories have passed.
+    pub fn run(&self) -> io::Result<bool> {
+        let failed = AtomicU64::new(0);
+        on_all_cores(self.files.len() as u64, |number, core| {
+            let passed = self.replay(&self.files[number as usize], core)?;
+            failed.fetch_add((!passed).into(), Ordering::Relaxed);
+            Ok(())
+        })?;
+        Ok(failed.into_inner() == 0)
+    }
+
+    fn replay(&self, file: &Path, core: usize) -> io::Result<bool> {
+        let unreadable = |error: String| io::Error::other(format!("{}: {error}", file.display()));
+        let text = fs::read_to_string(file).map_err(|error| unreadable(error.to_string()))?;
+        let history: History = text.parse().map_err(unreadable)?;
+        let name = file.file_stem().unwrap_or_default().to_string_lossy();
+        let logs = std::path::absolute(self.options.results.join(format!("{name}.logs")))?;
+
+        let outcome = self.options.sandbox.run(&history, core, Some(&logs))?;
+        let result = outcome.violation.as_ref().map_or_else(|| "passed".to_owned(), Violation::to_string);
+        println!("{name}: {result}\n  schedule {:016x}, logs in {}", outcome.hash, logs.display());
+        if let Some(violation) = outcome.violation.as_ref().filter(|_| self.shorten) {
+            self.options.report(&format!("{name}-short"), history, violation, true, core)?;
+        }
+        Ok(outcome.violation.is_none())
+    }
+}
+
+impl Options {
+    /// Saves a failed history, and prints it with the command that repeats it.
+    fn report(
+        &self,
+        name: &str,
+        history: History,
+        violation: &Violation,
+        shortens: bool,
+        core: usize,
+    ) -> io::Result<()> {
+        let mut violation = violation.clone();
+        let shortens = shortens && violation.rule != Rule::SimulationFails;
+        let history = shorten::shorten(history, if shortens { SHORTENING_ATTEMPTS } else { 0 }, |shorter| {
+            let found = self.sandbox.run(shorter, core, None).ok().and_then(|outcome| outcome.violation);
+            found.filter(|found| found.rule == violation.rule).map(|found| violation = found).is_some()
+        });
+
+        let file = self.results.join(format!("{name}.history"));
+        fs::create_dir_all(&self.results)?;
+        fs::write(&file, format!("# {}\n{history}", violation.to_string().replace('\n', " ")))?;
+        let steps = if shortens { history.to_string() } else { String::new() };
+        let program = self.sandbox.program.iter().map(|program| format!(" --program {}", program.display()));
+        let command = format!("{} replay {}", std::env::args().next().unwrap_or_default(), file.display());
+        println!("FAILED {name}: {violation}\n{steps}to repeat: {command}{}", String::from_iter(program));
+        Ok(())
+    }
+}
+
+/// Calls `work` with each number below `count`, and with the core that it may use.
+fn on_all_cores(count: u64, work: impl Fn(u64, usize) -> io::Result<()> + Sync) -> io::Result<()> {
+    let next = AtomicU64::new(0);
+    let numbers = || {
+        std::iter::repeat_with(|| next.fetch_add(1, Ordering::Relaxed)).take_while(|number| *number < count)
+    };
+    let allowed = rustix::thread::sched_getaffinity(None)?;
+    let cores = (0..rustix::thread::CpuSet::MAX_CPU).filter(|core| allowed.is_set(*core));
+    std::thread::scope(|scope| {
+        let (numbers, work) = (&numbers, &work);
+        let spawn = |core| scope.spawn(move || numbers().try_for_each(|number| work(number, core)));
+        let threads: Vec<_> = cores.map(spawn).collect();
+        threads.into_iter().try_for_each(|thread| thread.join().expect("the thread does not panic"))
+    })
+}
