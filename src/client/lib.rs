@@ -51,8 +51,8 @@ use ketcd_protocol::apis;
 use ketcd_protocol::codec::header;
 use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
+use ketcd_protocol::messages::api_versions::ApiVersions;
 use ketcd_security::client::ClientSecurity;
-use messages::{ApiVersionsRequest, ApiVersionsResponse};
 
 pub use self::error::ClientError;
 use self::login::Reauthentication;
@@ -62,6 +62,9 @@ pub const KAFKA_PORT: u16 = 9092;
 
 /// The `client.id` of a broker that asks for its web UI.
 pub const WEB_UI_CLIENT_ID: &str = "ketcd-web-ui";
+
+/// The name with which this client introduces itself.
+pub const SOFTWARE_NAME: &str = "ketcd";
 
 /// Kafka's error code for an unsupported version.
 const UNSUPPORTED_VERSION: i16 = 35;
@@ -157,6 +160,7 @@ pub struct BrokerConn {
     client_id: Arc<str>,
     timeout: Duration,
     versions: BTreeMap<i16, (i16, i16)>,
+    lacks_etcd: bool,
     last_correlation_id: i32,
     /// `None` if the connection has no SASL session, or one that does not expire.
     next_login: Option<Box<Reauthentication>>,
@@ -273,6 +277,7 @@ impl BrokerConn {
             client_id: client_id.into(),
             timeout,
             versions: BTreeMap::new(),
+            lacks_etcd: false,
             last_correlation_id: 0,
             next_login: None,
         }
@@ -309,6 +314,11 @@ impl BrokerConn {
     /// The version ranges that the broker supports, by API key.
     pub const fn versions(&self) -> &BTreeMap<i16, (i16, i16)> {
         &self.versions
+    }
+
+    /// Whether the broker could not reach etcd when this connection was made.
+    pub const fn lacks_etcd(&self) -> bool {
+        self.lacks_etcd
     }
 
     /// The highest version of an API that both sides support.
@@ -426,21 +436,23 @@ impl BrokerConn {
     /// Requests the supported versions. KIP-511: the request uses the highest version; a broker that does not
     /// support it answers in version 0 with its version table.
     pub async fn negotiate(&mut self) -> Result<(), ClientError> {
-        let request = ApiVersionsRequest::default()
-            .with_client_software_name(StrBytes::from_static_str("ketcd"))
-            .with_client_software_version(StrBytes::from_static_str(env!("CARGO_PKG_VERSION")));
+        const VERSION: i16 = 3;
+
+        let request = ApiVersions {
+            software_name: SOFTWARE_NAME.into(),
+            software_version: env!("CARGO_PKG_VERSION").into(),
+            ..ApiVersions::default()
+        };
         let correlation_id = self.next_correlation_id();
-        let version = ApiVersionsRequest::VERSIONS.max.min(3);
-        let frame = encode_frame(&request, version, correlation_id, &self.client_id)?;
-        let reply = self.exchange(apis::name(ApiVersionsRequest::KEY), &frame, self.timeout).await?;
+        let frame = encode_frame(&request, VERSION, correlation_id, &self.client_id)?;
+        let reply = self.exchange(apis::name(ApiVersions::KEY), &frame, self.timeout).await?;
         // The error code follows the correlation id in every version (the header of this response is always
         // version 0).
         let error_code = reply.get(4..6).map(|mut code| code.get_i16());
-        let answered = if error_code == Some(UNSUPPORTED_VERSION) { 0 } else { version };
-        let response: ApiVersionsResponse =
-            decode_frame::<ApiVersionsRequest>(&self.address, &reply, answered, correlation_id)?;
-        self.versions =
-            response.api_keys.iter().map(|api| (api.api_key, (api.min_version, api.max_version))).collect();
+        let answered = if error_code == Some(UNSUPPORTED_VERSION) { 0 } else { VERSION };
+        let response = decode_frame::<ApiVersions>(&self.address, &reply, answered, correlation_id)?;
+        self.versions = response.apis.iter().map(|api| (api.key, (api.min, api.max))).collect();
+        self.lacks_etcd = response.lacks_etcd;
         Ok(())
     }
 }

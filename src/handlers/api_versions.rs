@@ -13,6 +13,7 @@ use std::sync::atomic::Ordering;
 
 use kafka_protocol::protocol::Request;
 use ketcd_base::types::MaybeFuture;
+use ketcd_client::SOFTWARE_NAME;
 use ketcd_metadata::features::{FEATURES, Feature, Levels};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::api_versions::{ApiVersions, ApiVersionsResponse, FeatureLevels, ServedApi};
@@ -29,7 +30,7 @@ impl Api for ApiVersions {
 
     fn handle(self, context: RequestContext, _: Access) -> MaybeFuture<Self::Response> {
         context.connection.is_librdkafka.store(is_librdkafka(&self), Ordering::Relaxed);
-        let described = check(&context, &self).map(|()| describe(&context));
+        let described = check(&context, &self).map(|()| describe(&context, &self));
         MaybeFuture::Ready(described.unwrap_or_else(ApiVersionsResponse::with_error))
     }
 }
@@ -60,7 +61,7 @@ fn check(context: &RequestContext, request: &ApiVersions) -> Result<(), ErrorCod
     }
 }
 
-fn describe(context: &RequestContext) -> ApiVersionsResponse {
+fn describe(context: &RequestContext, request: &ApiVersions) -> ApiVersionsResponse {
     let image = context.broker.image();
     // Clients can read a minimum level of 0 from v4 on.
     let supported = FEATURES.iter().filter(|feature| context.version >= 4 || feature.supported.min > 0);
@@ -74,6 +75,7 @@ fn describe(context: &RequestContext) -> ApiVersionsResponse {
         // Grows with every change of the cluster's metadata, like Kafka's metadata offset.
         finalized_features_epoch: image.revision,
         finalized_features: finalized.filter(|levels| levels.max > 0).collect(),
+        lacks_etcd: *request.software_name == *SOFTWARE_NAME && !context.broker.cx.is_etcd_reachable(),
         ..ApiVersionsResponse::default()
     }
 }

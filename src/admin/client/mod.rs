@@ -466,7 +466,7 @@ fn unknown_broker(id: i32) -> Error {
 }
 
 /// Tries the addresses in their order. An attempt goes on while the next ones begin, so a silent host does
-/// not cost the timeout.
+/// not cost the timeout. A broker that lacks etcd can change nothing, so it is the last choice.
 async fn connect_to_any(
     security: &ClientSecurity,
     bootstrap: &[String],
@@ -475,18 +475,25 @@ async fn connect_to_any(
     let mut error = Error::invalid("the list of brokers is empty").help("name one: -b HOST:PORT");
     let mut addresses = bootstrap.iter();
     let mut attempts = FuturesUnordered::new();
+    let mut without_etcd = None;
     loop {
         if let Some(address) = addresses.next() {
             attempts.push(BrokerConn::connect_as(security, address, CLIENT_ID, timeout));
         }
 
-        let Ok(ended) = tokio::time::timeout(NEXT_BOOTSTRAP_AFTER, attempts.next()).await else { continue };
+        let Ok(ended) = tokio::time::timeout(NEXT_BOOTSTRAP_AFTER, attempts.next()).await else {
+            match without_etcd.take_if(|_| addresses.len() == 0) {
+                Some(peer) => return Ok(peer),
+                None => continue,
+            }
+        };
         match ended {
+            Some(Ok(peer)) if peer.lacks_etcd() => without_etcd = without_etcd.or(Some(peer)),
             Some(Ok(peer)) => return Ok(peer),
             // A refused login says more than the timeout of another host, which comes later.
             Some(Err(failed)) if failed.is_unreachable() && error.kind == ErrorKind::Failed => {}
             Some(Err(failed)) => error = failed.into(),
-            None => return Err(error),
+            None => return without_etcd.ok_or(error),
         }
     }
 }

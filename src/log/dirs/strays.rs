@@ -73,6 +73,8 @@ impl LogDirs {
         for (log_dir, name, in_place) in renamed.chain(in_place).chain(open) {
             let stray = seen.entry(log_dir.path().join(&name)).or_insert_with(|| describe(log_dir, &name));
             let is_stray = match in_place {
+                // A crash has interrupted the creation of this log.
+                Some(_) if stray.topic_id.is_none() && stray.size_bytes == 0 => false,
                 Some(partition) => !is_known(&partition, stray.topic_id),
                 None => log_dir.still_has_stray(&name),
             };

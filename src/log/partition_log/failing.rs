@@ -48,6 +48,8 @@ pub struct FailingLog {
     /// The directory that has the log's files.
     pub path: PathBuf,
     pub cause: String,
+    /// Whether the file of its active segment was removed while the broker had it open.
+    pub is_removed: bool,
 }
 
 /// An operation on a log's files that can fail and be repeated.
@@ -270,13 +272,14 @@ impl Log {
     /// Describes why the log keeps failing. Returns `None` if the log works, or if the state of its log
     /// directory explains the failure.
     pub(crate) fn failing(&self) -> Option<FailingLog> {
-        let LogFailure { health, cause, .. } = *self.failure.last.lock().clone()?;
+        let LogFailure { health, cause, attempt, .. } = *self.failure.last.lock().clone()?;
         let is_own = match health {
             LogHealth::NotOpened => self.log_dir().check().is_ok(),
             LogHealth::NotWritten => self.log_dir().takes_records(),
             _ => false,
         };
-        is_own.then(|| FailingLog { partition: self.partition().clone(), health, path: self.path(), cause })
+        let (partition, is_removed) = (self.partition().clone(), matches!(attempt, Attempt::Find));
+        is_own.then(|| FailingLog { partition, health, path: self.path(), cause, is_removed })
     }
 
     fn path(&self) -> PathBuf {

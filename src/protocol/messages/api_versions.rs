@@ -22,6 +22,8 @@ message! {
         pub finalized_features_epoch: i64 [3+, tag 1] = -1,
         /// Kafka has the highest level first here. Both are the same.
         pub finalized_features: Vec<FeatureLevels> [3+, tag 2],
+        /// Tells ketcd's own commands that this broker cannot change the metadata at present.
+        pub lacks_etcd: bool [3+, tag 10000],
     }
 
     pub struct ServedApi {

@@ -61,13 +61,19 @@ pub(super) fn of_logs(failing: &[FailingLog]) -> impl Iterator<Item = Problem> {
     ];
     kinds.into_iter().filter_map(|(health, kind, what)| {
         let logs: Vec<_> = failing.iter().filter(|log| log.health == health).collect();
-        let FailingLog { path, cause, .. } = logs.first()?;
+        let FailingLog { path, cause, is_removed, .. } = logs.first()?;
         let named = count_with_first(logs.len(), "log", path.display());
 
         let problem = Message {
             fact: &format!("{named} cannot be {what} ({cause})"),
             consequence: "such a replica takes no records, and is tried again each second",
-            repair: "remove the cause. Check the owner of the files, and the free inodes with `df -i`",
+            repair: if *is_removed {
+                "if it is the only replica, move it to another broker with `ketcd topic reassign`, which \
+                 saves the records that are still open. If that does not finish, restart this broker, which \
+                 gives them up"
+            } else {
+                "remove the cause. Check the owner of the files, and the free inodes with `df -i`"
+            },
         }
         .of(kind, logs.len());
         Some(problem)

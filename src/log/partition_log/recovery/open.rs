@@ -182,10 +182,14 @@ pub(crate) fn create(log: &Log, base_offset: i64) -> Result<Writer, FileError> {
     Ok(writer)
 }
 
+/// Writes the topic id and syncs it. If a power failure left records without their id, a later topic of the
+/// same name would take them for its own.
 fn write_topic_id(log: &Log) -> std::io::Result<()> {
     let metadata = checkpoint::encode_partition_metadata(log.topic_id());
     let path = format!("{}/{PARTITION_METADATA}", log.directory());
-    log.log_dir().volume.write_rebuildable(&path, metadata.as_bytes())
+    let volume = &log.log_dir().volume;
+    volume.write_rebuildable(&path, metadata.as_bytes())?;
+    volume.open_file(&path)?.sync()
 }
 
 /// Creates a new, empty active segment and returns its writer.
@@ -240,7 +244,7 @@ fn recover(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Open
         return begin_without_segments(log, start);
     }
     if read_topic_id(&log.log_dir().volume, &log.directory())?.is_none() {
-        // `partition.metadata` is written without a sync, so a crash can lose it.
+        // The file is damaged, or a release up to 0.7.0 has not synced it before a power failure.
         write_topic_id(log)?;
     }
     if log.log_dir().lost.pages {
