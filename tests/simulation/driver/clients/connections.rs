@@ -1,6 +1,6 @@
 //! The connections of one client, and how it finds leaders and coordinators.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::Duration;
 
@@ -24,6 +24,8 @@ const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);
 pub struct View {
     /// The partition of each topic by its name, and the first partition of each internal topic.
     pub partitions: BTreeMap<String, Partition>,
+    /// The ids of the topics whose names other topics have taken.
+    pub replaced: BTreeSet<TopicId>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -122,8 +124,8 @@ impl Connections {
         });
         let partitions: Vec<Partition> = partitions.collect();
 
-        let view = &mut self.clients.view.borrow_mut().partitions;
-        for new in partitions.iter().filter(|partition| partition.index == 0) {
+        let View { partitions: view, replaced } = &mut *self.clients.view.borrow_mut();
+        for new in partitions.iter().filter(|one| one.index == 0 && !replaced.contains(&one.topic_id)) {
             if view.get(&new.topic).is_none_or(|old| old.topic_id != new.topic_id || old.epoch <= new.epoch) {
                 view.insert(new.topic.clone(), new.clone());
             }

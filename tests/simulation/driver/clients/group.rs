@@ -18,7 +18,7 @@ pub async fn run(clients: &'static Clients) {
     let mut connections = Connections::new(clients);
     let (mut epoch, mut owned) = (0, Partitions::new());
     loop {
-        clients.think_before_writing(1500).await;
+        clients.await_cue(1500).await;
         if let Err(failure) = work(&mut connections, &mut epoch, &mut owned).await {
             note(format_args!("the member of the consumer group has got {failure}, and joins again"));
             (epoch, owned) = (0, Partitions::new());

@@ -55,7 +55,7 @@ pub enum Pace {
     Usual,
     /// Transactions end at once, so that a reader reaches the end of each log.
     Brisk,
-    /// No client begins to write.
+    /// No client begins to write or to read.
     Held,
 }
 
@@ -83,6 +83,12 @@ impl Clients {
             .insert(topic, TopicState { settings, is_deleted: false, was_deleted: false });
         spawn_local(producer::idempotent(self, topic));
         spawn_local(reader::follow(self, topic, settings.has_transactions, 300));
+    }
+
+    /// Makes the clients ignore the deleted topic that had this topic's name, which a broker may still list.
+    pub fn free_name(&self, topic: Topic) {
+        let view = &mut *self.view.borrow_mut();
+        view.replaced.extend(view.partitions.remove(&topic.to_string()).map(|partition| partition.topic_id));
     }
 
     /// Starts a client, unless its topic was never created.
@@ -128,7 +134,12 @@ impl Clients {
             (state.is_deleted, state.was_deleted) = (is_deleted, true);
         }
         self.commits.borrow_mut().retain(|(other, _), _| *other != topic);
-        self.view.borrow_mut().partitions.remove(&topic.to_string());
+        // An undeleted topic may begin with a lower leader epoch.
+        self.view
+            .borrow_mut()
+            .partitions
+            .entry(topic.to_string())
+            .and_modify(|partition| partition.epoch = -1);
     }
 
     pub fn random<T>(&self, choose: impl FnOnce(&mut Random) -> T) -> T {
@@ -140,8 +151,8 @@ impl Clients {
         pause(self.random(|random| random.between(1, 2 * mean_ms))).await;
     }
 
-    /// [`Clients::think`], and then waits until clients may write.
-    async fn think_before_writing(&self, mean_ms: u64) {
+    /// [`Clients::think`], and then waits while the clients are held.
+    async fn await_cue(&self, mean_ms: u64) {
         self.think(mean_ms).await;
         while self.pace.get() == Pace::Held {
             pause(500).await;
@@ -150,7 +161,7 @@ impl Clients {
 
     /// Pauses, and then waits while a topic is deleted.
     async fn until_live(&self, topic: Topic) {
-        self.think(500).await;
+        self.await_cue(500).await;
         while !self.is_live(topic) {
             pause(1000).await;
         }

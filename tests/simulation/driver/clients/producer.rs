@@ -105,7 +105,7 @@ pub fn produce_request(topic: impl ToString, records: Bytes) -> ProduceRequest {
 pub async fn plain(clients: &'static Clients, topic: Topic, acks: i16) {
     let mut connections = Connections::new(clients);
     loop {
-        clients.think_before_writing(500).await;
+        clients.await_cue(500).await;
         if !clients.is_live(topic) {
             continue;
         }
@@ -143,7 +143,7 @@ async fn write_in_sequence(connections: &mut Connections, topic: Topic) -> Failu
     let clients = connections.clients;
     let mut sequence = 0;
     loop {
-        clients.think_before_writing(400).await;
+        clients.await_cue(400).await;
         let builder = BatchBuilder::new().producer(producer.id.get(), producer.epoch.get(), sequence);
         let batch = Batch::new(clients, topic, builder, None);
         let send = async |connections: &mut Connections| batch.send(connections, OLD_PRODUCE).await;

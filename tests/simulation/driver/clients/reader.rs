@@ -10,7 +10,7 @@ use ketcd_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRe
 use ketcd_protocol::records::marker::EndMarker;
 use ketcd_protocol::records::{self, batch};
 
-use super::{Clients, Connections, Failure, Need, name, succeeded};
+use super::{Clients, Connections, Failure, Need, Partition, name, succeeded};
 use crate::checker::{Read, RecordId, Rule};
 use crate::history::Topic;
 use crate::journal::{check, fail, note};
@@ -35,7 +35,7 @@ impl Reader {
         let mut read = Read { from, next: from, is_read_committed, trimmed_before, ..Read::default() };
 
         let (leader, partition) = connections.leader(self.topic)?;
-        let response = connections.call(leader, &self.request(clients, partition.epoch), 12).await?;
+        let response = connections.call(leader, &self.request(clients, &partition), 13).await?;
         succeeded(response.error_code)?;
         let fetched = &response.responses[0].partitions[0];
         match succeeded(fetched.error_code) {
@@ -57,11 +57,11 @@ impl Reader {
         Ok(read.records)
     }
 
-    fn request(&self, clients: &Clients, leader_epoch: i32) -> FetchRequest {
+    fn request(&self, clients: &Clients, partition: &Partition) -> FetchRequest {
         // A response that ends within a transaction needs the right list of aborted transactions too.
         let most_bytes = clients.random(|random| random.pick(&[1_000, 10_000, 1 << 20]));
-        let partition = FetchPartition::default()
-            .with_current_leader_epoch(leader_epoch)
+        let wanted = FetchPartition::default()
+            .with_current_leader_epoch(partition.epoch)
             .with_fetch_offset(self.position)
             .with_partition_max_bytes(most_bytes);
         FetchRequest::default()
@@ -69,7 +69,7 @@ impl Reader {
             .with_min_bytes(1)
             .with_isolation_level(self.is_read_committed.into())
             .with_topics(vec![
-                FetchTopic::default().with_topic(name(self.topic)).with_partitions(vec![partition]),
+                FetchTopic::default().with_topic_id(partition.topic_id.uuid()).with_partitions(vec![wanted]),
             ])
     }
 
@@ -97,7 +97,7 @@ pub async fn follow(clients: &'static Clients, topic: Topic, is_read_committed: 
     let mut connections = Connections::new(clients);
     let mut reader = Reader { topic, is_read_committed, position: 0 };
     loop {
-        clients.think(pause_ms).await;
+        clients.await_cue(pause_ms).await;
         // The slower a reader is, the sooner it begins again.
         if clients.random(|random| random.below(60_000) < pause_ms) {
             reader.position = 0;

@@ -51,7 +51,7 @@ impl Transactions {
         let clients = self.connections.clients;
         self.init().await?;
         loop {
-            clients.think_before_writing(200).await;
+            clients.await_cue(200).await;
             let mut topics = clients.live_topics();
             topics.retain(|topic| clients.topic(*topic).is_some_and(|state| state.settings.has_transactions));
             if topics.is_empty() {

@@ -44,7 +44,7 @@ const ACCIDENTS: &[(usize, Maker<Accident>)] = &[
 
 /// The kinds of actions, each with its weight.
 const ACTIONS: &[(usize, Maker<Action>)] = &[
-    (2, Generator::creation),
+    (3, Generator::creation),
     (1, |g| Action::Alter { topic: g.topic(), min_isr: g.random.pick(&[1, 2]) }),
     (3, |g| Action::Trim { topic: g.topic(), keep: g.random.pick(&[0, 0, 5, 40]) }),
     (1, |g| Action::Delete(g.topic())),
@@ -87,7 +87,7 @@ impl Generator {
 
     fn history(&mut self, rounds: usize) {
         for _ in 0..self.random.between(2, 4) {
-            let creation = self.creation();
+            let creation = self.creation_of(Topic(self.topics.len() as u16));
             self.steps.push(Step::Operator(creation));
         }
         let (early, mut late): (Vec<_>, Vec<_>) =
@@ -195,10 +195,16 @@ impl Generator {
         if self.random.chance(35) { Outage::Nobody } else { self.outage() }
     }
 
+    /// Creates a topic with a new name, or with that of a deleted one.
     fn creation(&mut self) -> Action {
+        let is_new = self.random.chance(60);
+        let topic = if is_new { Topic(self.topics.len() as u16) } else { self.last_deleted().successor() };
+        self.creation_of(topic)
+    }
+
+    fn creation_of(&mut self, topic: Topic) -> Action {
         use TopicKind::{Compacted, LogAppendTime, Plain, Tiered};
 
-        let topic = Topic(self.topics.len() as u8);
         self.topics.push(topic);
         let replicas = self.random.pick(&[1, 2, 3, 3, 3]);
         let settings = TopicSettings {

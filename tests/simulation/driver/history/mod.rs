@@ -48,9 +48,10 @@ pub enum Step {
     Heal,
 }
 
-/// A topic, which has one partition. Its name is `t` and this number.
+/// A topic, which has one partition. Its name is `t` and the last two digits of this number, so topic 103 can
+/// be created only after topic 3 was deleted.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub struct Topic(pub u8);
+pub struct Topic(pub u16);
 
 #[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
@@ -241,6 +242,19 @@ pub enum Action {
     },
 }
 
+impl Topic {
+    const NAMES: u16 = 100;
+
+    /// The next topic with the same name.
+    const fn successor(self) -> Self {
+        Self(self.0 + Self::NAMES)
+    }
+
+    pub const fn has_name_of(self, other: Self) -> bool {
+        self.0 % Self::NAMES == other.0 % Self::NAMES
+    }
+}
+
 impl History {
     pub fn accidents(&self) -> impl Iterator<Item = &Accident> {
         self.steps.iter().filter_map(|step| match step {
@@ -267,7 +281,7 @@ pub fn json(value: &impl Serialize) -> String {
 
 impl fmt::Display for Topic {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        write!(f, "t{}", self.0)
+        write!(f, "t{}", self.0 % Self::NAMES)
     }
 }
 

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 use libc::{SIGKILL, SIGTERM};
+use support::FileFault;
 use world::{ETCD, SECOND, Volume};
 
 use super::Operator;
@@ -60,6 +61,9 @@ impl Operator {
             }
             Accident::FileDamaged { topic, replica, ref ending, file, fault, outage } => {
                 let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
+                if outage == Outage::Nobody && fault != FileFault::Removed {
+                    self.let_cache_age().await;
+                }
                 let damage = || {
                     let files = used_files(broker, topic, ending);
                     if let Some(path) = files.get(file % files.len().max(1)) {
@@ -200,10 +204,18 @@ impl Operator {
         Ok(())
     }
 
+    /// Holds the clients until the brokers trust no batch in the page cache any more. Damage of a real disk
+    /// shows only when a page is read again, but a tmpfs has nothing but the page cache.
+    async fn let_cache_age(&self) {
+        self.clients.pace.set(Pace::Held);
+        pause(130_000).await;
+    }
+
     /// Tells the ledger which topics have their only replica on a broker whose files are harmed.
     async fn expose(&self, broker: Broker, only: Option<Topic>) {
         let _ = self.look().await;
-        let topics: Vec<Topic> = self.clients.topics.borrow().keys().copied().collect();
+        let mut topics: Vec<Topic> = self.clients.topics.borrow().keys().copied().collect();
+        topics.retain(|topic| self.is_last_of_its_name(*topic));
         for topic in topics.into_iter().filter(|topic| only.is_none_or(|only| only == *topic)) {
             if self.replicas(topic).is_some_and(|replicas| replicas == [broker]) {
                 let commits = self.clients.commits.borrow();

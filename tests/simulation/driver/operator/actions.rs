@@ -18,7 +18,9 @@ impl Operator {
     pub(super) async fn act(&self, action: &Action) -> bool {
         let clients = self.clients;
         match *action {
-            Action::Create { topic, .. } if clients.topic(topic).is_some() => return false,
+            Action::Create { topic, .. } if clients.topic(topic).is_some() || !self.is_name_free(topic) => {
+                return false;
+            }
             Action::Undelete(topic) if !self.can_undelete(topic) => return false,
             Action::Alter { topic, .. }
             | Action::Trim { topic, .. }
@@ -31,6 +33,7 @@ impl Operator {
             }
 
             Action::Create { topic, settings } => {
+                clients.free_name(topic);
                 if self.complete(action, &creation(topic, settings)).await {
                     clients.add_topic(topic, settings);
                 }
@@ -65,6 +68,10 @@ impl Operator {
     pub(super) async fn finish_actions(&self) {
         for action in self.postponed.take() {
             match action {
+                Action::Create { topic, settings } => {
+                    self.insist(&creation(topic, settings)).await;
+                    self.clients.add_topic(topic, settings);
+                }
                 Action::Delete(topic) => {
                     self.insist(&format!("topic delete {topic} --if-exists --yes")).await
                 }
@@ -143,7 +150,20 @@ impl Operator {
         let is_deleted = self.clients.topic(topic).is_some_and(|state| state.is_deleted);
         is_deleted
             && !self.settings(topic).has_transactions
-            && !self.postponed.borrow().contains(&Action::Delete(topic))
+            && self.is_last_of_its_name(topic)
+            && self.is_name_free(topic)
+    }
+
+    /// Whether no topic has this topic's name, or may get or lose it by a command that was postponed.
+    fn is_name_free(&self, topic: Topic) -> bool {
+        let is_postponed = self.postponed.borrow().iter().any(|action| {
+            matches!(action, Action::Delete(other) | Action::Create { topic: other, .. } if other.has_name_of(topic))
+        });
+        !is_postponed && !self.clients.live_topics().iter().any(|other| other.has_name_of(topic))
+    }
+
+    pub(super) fn is_last_of_its_name(&self, topic: Topic) -> bool {
+        self.clients.topics.borrow().keys().all(|other| *other <= topic || !other.has_name_of(topic))
     }
 
     /// The command may refuse, for example while the only replica is offline, or after a disk was full.

@@ -94,7 +94,10 @@ impl Operator {
                 _ if lasted < SELF_REPAIR => {}
                 "damaged_records" => self.repair_records().await,
                 "damaged_logs" => self.repair_logs(*broker).await,
-                "log_directory_failed" | "not_compacted" => self.while_stopped(*broker, async || ()).await,
+                "logs_not_written" if lasted < 3 * SELF_REPAIR => self.move_only_replicas(*broker).await,
+                "logs_not_written" | "log_directory_failed" | "not_compacted" => {
+                    self.while_stopped(*broker, async || ()).await
+                }
                 _ => {}
             }
         }
@@ -118,6 +121,16 @@ impl Operator {
             self.set_min_isr(topic, 1).await;
         }
         pause(10_000).await;
+    }
+
+    /// The broker may still have the files of a removed folder open.
+    async fn move_only_replicas(&self, broker: Broker) {
+        let other = broker % self.cluster.setup.brokers + 1;
+        for topic in self.clients.live_topics() {
+            if self.replicas(topic).is_some_and(|replicas| replicas == [broker]) {
+                self.cluster.ask(&format!("topic reassign {topic} 0={other}")).await;
+            }
+        }
     }
 
     async fn repair_logs(&self, broker: Broker) {
