@@ -102,7 +102,8 @@
 //!   unless all its segments are gone (`log_dir/young_logs.rs`).
 //! - If the value of a destroyed record contains Kafka batches, they can pass for batches of the log.
 //! - No checksum covers the offset of a batch. Each read checks the offset, unless the batch is sent with
-//!   `sendfile`. If the wrong offset lies within a gap that compaction has left, only the scrub can find it.
+//!   `sendfile`. If the wrong offset lies within a gap that compaction has left in a segment of more than
+//!   8 MiB, only the scrub can find it.
 //! - A batch is trusted for one minute after a check, and for two minutes after its append, unless a read
 //!   finds that it has left the page cache.
 //! - A truncation copies a segment that a reader may still hold. If there is no space for the copy, a reader

@@ -77,8 +77,9 @@ impl Replicas {
                 continue;
             }
 
-            let was_only_replica =
-                state.replicas.as_slice() == [me.id] && topic.mod_revision < me.epoch.get();
+            let was_only_replica = state.has_one_copy()
+                && state.original_replicas() == [me.id]
+                && topic.mod_revision < me.epoch.get();
             if was_only_replica && !is_internal(topic.name.as_str()) && !image.is_from_backup(topic, state) {
                 self.losses.note_may_be_short((topic.id, index));
             }

@@ -70,6 +70,7 @@ impl LogDirs {
         }
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
         log.close_and_remove(move |log| Removal {
+            topic_id: Some(log.topic_id()),
             partition: log.partition().clone(),
             name,
             disposal: disposal(log),
@@ -140,7 +141,13 @@ impl LogDirs {
     ) -> MaybeFuture<Result<(), Unusable>> {
         let (done, step) = MaybeFuture::promise(|| Err(Unusable::Closed));
         let name = Box::new(self.shared.names.take(partition));
-        found.log_dir.remove(Removal { partition: partition.clone(), name, disposal, done });
+        found.log_dir.remove(Removal {
+            partition: partition.clone(),
+            topic_id: found.topic_id,
+            name,
+            disposal,
+            done,
+        });
         step
     }
 }

@@ -126,7 +126,10 @@ pub fn encode<E: IndexEntry>(entries: &[E]) -> Vec<u8> {
 /// Decodes an index file; `None` if it cannot belong to a segment with this `end`.
 pub fn decode<E: IndexEntry>(bytes: &[u8], end: OffsetEntry) -> Option<Vec<E>> {
     let entries: Vec<E> = bytes.chunks_exact(E::BYTES).map(E::read).collect();
-    let is_sound = bytes.len().is_multiple_of(E::BYTES)
+    // A power failure can leave a file with its new size, but with zeros in the place of its bytes.
+    let is_unwritten = !bytes.is_empty() && bytes.iter().all(|byte| *byte == 0);
+    let is_sound = !is_unwritten
+        && bytes.len().is_multiple_of(E::BYTES)
         && entries.is_sorted_by(|earlier, entry| entry.follows(earlier))
         && entries.last().is_none_or(|last| last.is_before(end));
     is_sound.then_some(entries)

@@ -13,6 +13,7 @@ use tokio::sync::oneshot;
 
 use super::gate::Permit;
 use super::offset_checkpoints::Checkpoint;
+use super::on_disk::{read_topic_id, write_topic_id};
 use super::strays::SetAside;
 use super::{LogDir, strays};
 use crate::background::io_threads::Work;
@@ -43,6 +44,7 @@ pub(crate) struct Deletion {
 #[derive(Debug)]
 pub(crate) struct Removal {
     pub partition: TopicPartition,
+    pub topic_id: Option<TopicId>,
     /// Keeps the name of the directory from the next log until it is dropped.
     pub name: Box<dyn Debug + Send>,
     pub disposal: Disposal,
@@ -158,6 +160,17 @@ impl LogDir {
         self.delete_partition(&permit, partition, delay_ms)
     }
 
+    /// Writes the topic id of a log again if its file is damaged. Nothing else says whose a stray is.
+    fn restore_topic_id(&self, partition: &TopicPartition, id: Option<TopicId>) -> io::Result<()> {
+        let directory = partition.to_string();
+        match id {
+            Some(id) if read_topic_id(&self.volume, &directory)?.is_none() => {
+                write_topic_id(&self.volume, &directory, id)
+            }
+            _ => Ok(()),
+        }
+    }
+
     /// Renames the directories and removes the partitions from the checkpoints. Idempotent.
     fn remove_all(&self, removals: &[Removal]) -> io::Result<()> {
         // ORDER: the high watermarks first: a start that finds one without a directory takes the log for
@@ -165,10 +178,12 @@ impl LogDir {
         // fill it: then this is only done by the last step.
         let _ =
             self.forget_kind(Checkpoint::HighWatermark, removals.iter().map(|removal| &removal.partition));
-        for Removal { partition, disposal, .. } in removals {
+        for Removal { partition, topic_id, disposal, .. } in removals {
             let renamed = match disposal {
                 Disposal::Deleted(deletion) => self.delete_or_set_aside(partition, deletion.clone()),
-                Disposal::Stray(log_start, why) => strays::keep(self, partition, *log_start, why),
+                Disposal::Stray(log_start, why) => self
+                    .restore_topic_id(partition, *topic_id)
+                    .and_then(|()| strays::keep(self, partition, *log_start, why)),
             };
             if_present(renamed)?;
             self.root_dirty.store(true, Ordering::Release);

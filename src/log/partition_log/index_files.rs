@@ -111,7 +111,7 @@ impl<'a> IndexFiles<'a> {
     /// Syncs a complete time index. If the segment has no row, the last entry of this file counts as its
     /// largest timestamp, also for Kafka and for earlier versions of ketcd.
     pub fn sync_time_index(&self, segment: &Segment) -> io::Result<()> {
-        // A crash cannot leave a misleading part of a single entry: the entry is either there or missing.
+        // A crash cannot leave a misleading part of a single entry: it is there, missing, or all zeros.
         if segment.indexes.times.read().stored().is_some_and(|stored| stored.bytes <= TimeEntry::BYTES) {
             return Ok(());
         }

@@ -45,7 +45,9 @@ impl Log {
                 if end <= from.get() || size_bytes == 0 {
                     continue;
                 }
-                let last_written_ms = log.last_written_of(segment);
+                let is_sealed = count < segments.len();
+                let last_written_ms =
+                    if is_sealed { log.confirm_last_written(segment) } else { log.last_written_of(segment) };
                 if summaries.is_empty() {
                     let (position, timestamp) = match log.batch_with(segment, from) {
                         Ok(Some(first)) => first,
@@ -58,7 +60,6 @@ impl Log {
                     first_ms = Some(if timestamp < 0 { last_written_ms } else { timestamp });
                 }
                 let size_bytes = size_bytes.into();
-                let is_sealed = count < segments.len();
                 summaries.push(SegmentSummary { end: offset(end), size_bytes, last_written_ms, is_sealed });
             }
             Ok((summaries, first_ms))

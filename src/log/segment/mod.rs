@@ -68,6 +68,8 @@ pub(super) struct Segment {
     /// match.
     tail: AtomicU64,
     largest_timestamp: AtomicI64,
+    /// Whether a largest timestamp from the time index has been compared with the last batches.
+    pub is_timestamp_confirmed: AtomicBool,
     /// The time from which `max.compaction.lag.ms` counts, once the cleaner has looked it up.
     pub first_written: OnceLock<Millis>,
     /// This process has recently written the batches from this position on, so they need no check for damage

@@ -253,7 +253,7 @@ impl Repair {
         }
 
         let (topic, index) = self.partition.id();
-        let is_only_replica = self.replicas.cx.image().partition(topic, index)?.replicas.len() == 1;
+        let is_only_replica = self.replicas.cx.image().partition(topic, index)?.has_one_copy();
         if is_only_replica { Some(self.replicas.largest_committed(&self.partition).await) } else { None }
     }
 

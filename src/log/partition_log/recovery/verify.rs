@@ -27,6 +27,9 @@ use crate::segment::list::Rows;
 use crate::segment::raw_batches::header_at;
 use crate::segment::scan::{Scan, ScanOptions, continues, scan_from};
 
+/// A compacted segment of up to this size is checked as a whole, even for a read of a part of it.
+const WHOLE_CHECK_BYTES_MAX: u32 = 8 << 20;
+
 impl Log {
     /// Returns the holes that have been found so far from the log start offset on, in order. A log whose
     /// files are closed knows no holes. Reads no file.
@@ -86,7 +89,10 @@ impl Log {
             listed: segment.listed_end().and_then(|end| end.last_batch),
             ..ScanOptions::known(base)
         };
-        if range != (0..end_position) && check_part(segment, &map, range, options).map_err(failed)? {
+        // Beside a gap, the neighbours of a batch do not confirm its offset. Only the sum in the row does.
+        let checks_all = options.gaps && segment.is_sealed() && end_position <= WHOLE_CHECK_BYTES_MAX;
+        let is_part = range != (0..end_position) && !checks_all;
+        if is_part && check_part(segment, &map, range, options).map_err(failed)? {
             return Ok(());
         }
 

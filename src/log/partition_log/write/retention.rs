@@ -331,10 +331,13 @@ impl Log {
     /// Returns the time from which a segment ages, after confirming it with the segment's last batches if
     /// only the time index gave it. That index may be cut short or zeroed (rule S6). Returns [`Millis::MAX`]
     /// if the batches cannot be read now.
-    fn confirm_last_written(&self, segment: &Arc<Segment>) -> Millis {
-        if segment.listed_end().is_none() {
+    pub(crate) fn confirm_last_written(&self, segment: &Arc<Segment>) -> Millis {
+        if segment.listed_end().is_none() && !segment.is_timestamp_confirmed.load(Ordering::Relaxed) {
             match self.largest_timestamp_after_index(segment) {
-                Ok(found) => segment.set_largest_timestamp(found.max(self.largest_timestamp_of(segment))),
+                Ok(found) => {
+                    segment.set_largest_timestamp(found.max(self.largest_timestamp_of(segment)));
+                    segment.is_timestamp_confirmed.store(true, Ordering::Relaxed);
+                }
                 // A damaged segment must not stop retention.
                 Err(ReadError::Damaged { .. }) => {}
                 Err(_) => return Millis::MAX,
