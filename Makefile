@@ -16,7 +16,7 @@ include benches/benches.mk
 include deploy/release.mk
 include tests/tests.mk
 
-.PHONY: run test lint build clean smoke test-all release-check unit sim bench build-needs help
+.PHONY: run test lint build clean smoke test-all release-check unit simulation sim bench build-needs help
 
 run: build ## Build the release binary and start a broker on 127.0.0.1:9092 (RUN_ARGS="--port 9093" adds arguments)
 	@exec target/release/ketcd dev $(RUN_ARGS)
@@ -39,10 +39,10 @@ smoke: build-needs smoke-peers ## Run twenty tests with real clients, a real etc
 
 test-all: export KETCD_NO_SKIPS ?= 1
 test-all: build-needs ## Run the lints and all tests, with all clients and servers (needs root, or KETCD_NO_SKIPS=0)
-	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long image-sources apt-locks dist-script
+	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long simulation-smoke image-sources apt-locks dist-script
 
 release-check: ## Run all that a release must pass, but not again what has passed on this commit (takes hours)
-	@$(SETUP)/release-check.sh test-all kafka-suite seeded upgrades links chaos operators kubernetes portable macos packages image release-scripts release
+	@$(SETUP)/release-check.sh test-all simulation kafka-suite seeded upgrades links chaos operators kubernetes portable macos packages image release-scripts release
 
 unit: build-needs ## Run the unit tests; CRATE=log compiles only those of one crate, and ONLY=text runs those with that text in their name
 ifeq ($(CRATE)$(ONLY),)
@@ -51,7 +51,10 @@ else
 	$(CARGO) test --locked $(if $(CRATE),-p ketcd-$(subst _,-,$(CRATE)) -p harness,--lib) -- $(ONLY)
 endif
 
-sim: build-needs ## Simulate a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
+simulation: build-needs ## Run the program in HISTORIES=n (500) simulated histories from the seed FROM=m, or in FILE=path (see tests/simulation)
+	@HISTORIES='$(HISTORIES)' FROM='$(FROM)' WITH='$(WITH)' FILE='$(FILE)' EARLIER='$(EARLIER)' $(SETUP)/simulation.sh
+
+sim: build-needs ## Simulate the state machines of a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \
 	KETCD_SIM_SEED=$$SEED KETCD_SIM_BUG=$$BUG $(CARGO) test --release -p ketcd-sim -- --nocapture --skip transactions:: seeds::$${test:-long::many_seeds}
 

@@ -7,7 +7,7 @@ NEW_SEED := export KETCD_SEED=$${KETCD_SEED:-$$RANDOM$$RANDOM}; echo "KETCD_SEED
 
 .PHONY: broker metadata process clients cluster tiered lint-scripts actionlint deny image-sources apt-locks dist-script properties
 .PHONY: fuzz-smoke fuzz steps torture hostile scale browser pictures groups-long applications chaos links
-.PHONY: bank operators seeded instructions sim-transactions sim-tiering sim-bugs kubernetes arm portable
+.PHONY: bank operators seeded instructions simulation-smoke sim-transactions sim-tiering sim-bugs kubernetes arm portable
 .PHONY: kafka-suite macos upgrades record-release real-size peers smoke-peers etcd
 
 # --- The sets of `make test-all`
@@ -179,6 +179,10 @@ instructions: build-needs
 	$(CARGO) test --locked --test manual -- --nocapture instructions::
 
 # --- Simulations
+
+# Run the tests of the simulation itself, the histories of past faults, and a few random ones, with the program of `make test`.
+simulation-smoke: build-needs
+	@$(SETUP)/simulation.sh smoke
 
 # Simulate transactions, with the variables of sim.
 sim-transactions: build-needs

@@ -11,6 +11,8 @@ say() { printf 'setup: %s\n' "$*"; }
 die() { printf 'setup: %s\n' "$*" >&2; exit 1; }
 fail() { echo "FAILED: $*" >&2; exit 1; }
 has() { command -v "$1" >/dev/null 2>&1; }
+# The scheduler of tests/simulation is written for one system.
+has_simulation() { [ "$(uname -sm)" = "Linux x86_64" ]; }
 
 # wait_until_ready PID FILE: waits until the `ketcd dev` that prints to this file serves clients.
 wait_until_ready() {

@@ -33,13 +33,16 @@ for manifest in src/*/Cargo.toml; do
     check_dev_dependencies "ketcd-${crate//_/-}" "$folder"
 done
 
+workspace=(--workspace)
+has_simulation || workspace+=(--exclude simulation --exclude scheduler --exclude world)
+
 # The feature only adds code.
-clippy() { "$cargo" clippy --locked --workspace --features seeded-bugs "$@" -- -D warnings; }
+clippy() { "$cargo" clippy --locked "${workspace[@]}" --features seeded-bugs "$@" -- -D warnings; }
 clippy --lib --bins --tests --bench '*'
 # `--tests` leaves out a program that `cargo test` does not run, and overrides `--test`.
 clippy --test manual
 
 # With the whole workspace, the dependencies have the features with which clippy has checked them.
-RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked --workspace --features seeded-bugs --lib --no-deps --keep-going --document-private-items
+RUSTDOCFLAGS="-D warnings" "$cargo" doc --locked "${workspace[@]}" --features seeded-bugs --lib --no-deps --keep-going --document-private-items
 
 exit $tidy

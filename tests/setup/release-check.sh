@@ -4,7 +4,7 @@
 set -euo pipefail
 
 # A note stands for the whole target. These variables would make a part of it, or another program, pass in its place.
-unset MAKEFLAGS ALSO BROKER CELLS CLASS EARLIER HISTORIES INSTALL_ARGS PROGRAM SETTINGS TIMEOUTS
+unset MAKEFLAGS ALSO BROKER CELLS CLASS EARLIER FILE HISTORIES INSTALL_ARGS PROGRAM SETTINGS TIMEOUTS WITH
 for name in "${!KETCD_@}" "${!PROPTEST_@}"; do
     [[ $name = KETCD_PEERS || $name = KETCD_APT_WAIT ]] || unset "$name"
 done

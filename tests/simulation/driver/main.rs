@@ -11,7 +11,6 @@
 //!
 //! The program runs in three roles. The *runner* starts itself as the *keeper* of each history's namespaces.
 //! The keeper starts it once more as the *driver*, which takes turns with the servers.
-#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 mod checker;
 mod clients;

@@ -10,7 +10,6 @@
 //! | `sockets` | `connect` |
 //!
 //! Each function has the contract of the function in libc that has its name.
-#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 /// The function of libc that a function of this library hides, with the given signature.
 macro_rules! real {

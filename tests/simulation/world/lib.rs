@@ -4,7 +4,6 @@
 //! The [`World`] lies in a memory file that each process inherits. Only one thread has the *turn*, and only
 //! that thread runs, so the world needs no lock. The crate `scheduler` makes the threads of a program wait
 //! for their turns, and the crate `simulation` causes accidents by changing the machines.
-#![cfg(all(target_os = "linux", target_arch = "x86_64"))]
 
 pub mod kernel;
 mod machine;

@@ -64,6 +64,8 @@ struct Log {
 struct Exposure {
     /// Even a lost offset is not used again if it lies before this one (rule S9).
     reusable_from: i64,
+    /// The first record that was sent after the accident. Damage may have moved the earlier ones.
+    first_new: RecordId,
     missing: BTreeSet<i64>,
     has_lost: bool,
 }
@@ -152,9 +154,10 @@ impl Ledger {
 
     /// Notes that an accident hits the only copy of a topic, for which a group has committed `committed`.
     pub fn expose(&mut self, topic: Topic, committed: i64) {
+        let first_new = self.records.len();
         let log = self.log(topic);
         log.was_exposed = true;
-        log.exposure.get_or_insert(Exposure { reusable_from: committed, ..Exposure::default() });
+        log.exposure.get_or_insert(Exposure { reusable_from: committed, first_new, ..Exposure::default() });
     }
 
     pub fn is_exposed(&self, topic: Topic) -> bool {
@@ -227,7 +230,10 @@ impl Ledger {
         let log = self.log(topic);
         let other = log.known.insert(offset, id).filter(|other| *other != id);
 
-        let is_reusable = log.exposure.as_ref().is_some_and(|exposure| offset >= exposure.reusable_from);
+        let is_reusable = log
+            .exposure
+            .as_ref()
+            .is_some_and(|exposure| offset >= exposure.reusable_from || id < exposure.first_new);
         if let Some(other) = other.filter(|_| !is_reusable) {
             return Err(
                 Rule::ReusedOffset.broken(format!("{topic} at {offset} has record {other}, then {id}"))

@@ -49,6 +49,8 @@ pub enum Rule {
     Unavailable,
     /// A command has failed for a minute although the cluster could serve it.
     CommandFails,
+    /// An internal topic has fewer than three replicas.
+    TooFewReplicas,
     /// Health is good while clients fail.
     HealthHidesFailure,
     /// The cluster is not whole five minutes after the accident and its repair.

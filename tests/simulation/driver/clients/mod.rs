@@ -38,6 +38,8 @@ pub struct Clients {
     pub pace: Cell<Pace>,
     /// A leader may stamp records with a wrong clock until this time, in milliseconds since 1970.
     pub clocks_settle_at: Cell<i64>,
+    /// How many transactional ids have been used.
+    transactional_ids: Cell<usize>,
     random: RefCell<Random>,
 }
 
@@ -71,6 +73,7 @@ impl Clients {
             waits: Waits::default(),
             pace: Cell::new(Pace::Usual),
             clocks_settle_at: Cell::new(0),
+            transactional_ids: Cell::new(0),
             random: RefCell::new(Random::new(seed)),
         }
     }
@@ -109,6 +112,12 @@ impl Clients {
             Client::ConsumerGroup => spawn_local(group::run(self)),
             Client::ShareGroup(topic) => spawn_local(share::run(self, topic)),
         };
+    }
+
+    pub fn burst(&'static self, batches: usize) {
+        for topic in self.live_topics() {
+            spawn_local(producer::burst(self, topic, batches));
+        }
     }
 
     pub fn topic(&self, topic: Topic) -> Option<TopicState> {

@@ -106,15 +106,28 @@ pub async fn plain(clients: &'static Clients, topic: Topic, acks: i16) {
     let mut connections = Connections::new(clients);
     loop {
         clients.await_cue(500).await;
-        if !clients.is_live(topic) {
-            continue;
-        }
-        let mut batch = Batch::new(clients, topic, BatchBuilder::new(), None);
-        batch.request.acks = acks;
-        if batch.send(&mut connections, OLD_PRODUCE).await.is_err() {
+        if send_new(&mut connections, topic, acks).await.is_err() {
             connections.back_off().await;
         }
     }
+}
+
+/// Sends batches without a pause, until one fails. A leader that is cut off gets far ahead of its followers.
+pub async fn burst(clients: &'static Clients, topic: Topic, batches: usize) -> Result<(), Failure> {
+    let mut connections = Connections::new(clients);
+    for _ in 0..batches {
+        send_new(&mut connections, topic, 1).await?;
+    }
+    Ok(())
+}
+
+async fn send_new(connections: &mut Connections, topic: Topic, acks: i16) -> Result<(), Failure> {
+    if !connections.clients.is_live(topic) {
+        return Ok(());
+    }
+    let mut batch = Batch::new(connections.clients, topic, BatchBuilder::new(), None);
+    batch.request.acks = acks;
+    batch.send(connections, OLD_PRODUCE).await
 }
 
 /// Repeats each batch until it is acknowledged. Only the loss or the deletion of the topic may end such a

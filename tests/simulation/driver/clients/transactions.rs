@@ -31,26 +31,29 @@ struct Transactions {
 }
 
 /// Runs transactions that last up to `seconds`. After a fatal error, a new producer fences the old one.
+///
+/// From time to time another transactional id takes over. Otherwise the next marker of the same producer
+/// would end a transaction that a replica has wrongly kept open.
 pub async fn run(clients: &'static Clients, protocol: Protocol, seconds: u64) {
-    let mut transactions = Transactions {
-        connections: Connections::new(clients),
-        protocol,
-        id: format!("{protocol:?}").to_lowercase().into(),
-        producer: NO_PRODUCER,
-        sequences: BTreeMap::new(),
-    };
+    let mut connections = Connections::new(clients);
     loop {
-        let Err(failure) = transactions.work(seconds).await;
-        note(format_args!("the transactional producer {} has got {failure}", transactions.id));
-        clients.think(500).await;
+        let number = clients.transactional_ids.replace(clients.transactional_ids.get() + 1);
+        let id = format!("{protocol:?}-{number}").to_lowercase().into();
+        let mut transactions =
+            Transactions { connections, protocol, id, producer: NO_PRODUCER, sequences: BTreeMap::new() };
+        while let Err(failure) = transactions.work(seconds).await {
+            note(format_args!("the transactional producer {} has got {failure}", transactions.id));
+            clients.think(500).await;
+        }
+        connections = transactions.connections;
     }
 }
 
 impl Transactions {
-    async fn work(&mut self, seconds: u64) -> Result<std::convert::Infallible, Failure> {
+    async fn work(&mut self, seconds: u64) -> Result<(), Failure> {
         let clients = self.connections.clients;
         self.init().await?;
-        loop {
+        for _ in 0..clients.random(|random| random.pick(&[1, 1, 3, 30])) {
             clients.await_cue(200).await;
             let mut topics = clients.live_topics();
             topics.retain(|topic| clients.topic(*topic).is_some_and(|state| state.settings.has_transactions));
@@ -61,6 +64,7 @@ impl Transactions {
                 self.transact(&topics, now() + length).await?;
             }
         }
+        Ok(())
     }
 
     async fn init(&mut self) -> Result<(), Failure> {

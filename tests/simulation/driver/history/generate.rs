@@ -54,6 +54,7 @@ const ACTIONS: &[(usize, Maker<Action>)] = &[
     (2, |_| Action::Elect),
     (1, |g| Action::Drain { broker: g.broker(), moves_replicas: g.brokers > 3 && g.random.chance(50) }),
     (1, |_| Action::Rebalance),
+    (1, |g| Action::Restore(g.seconds() / 3)),
     (5, |g| Action::Restart { broker: g.broker(), kills: g.random.chance(50), seconds: g.seconds() / 3 }),
 ];
 
@@ -100,6 +101,7 @@ impl Generator {
             let accident = self.random.pick(&accidents)(self);
             self.before(&accident);
             self.steps.push(Step::Accident(accident));
+            self.steps.extend(self.random.chance(40).then_some(Step::Burst(100)));
             self.steps.append(&mut late);
             for _ in 0..self.random.between(1, 3) {
                 self.wait();
@@ -107,6 +109,7 @@ impl Generator {
                 self.steps.push(Step::Operator(action));
             }
             self.wait();
+            self.steps.extend(self.random.chance(60).then_some(Step::AwaitService));
             self.steps.push(Step::Heal);
         }
     }
@@ -122,6 +125,7 @@ impl Generator {
     fn clients(&mut self) -> Vec<Client> {
         let mut clients = vec![
             Client::Transactions { protocol: Protocol::Old, seconds: self.random.pick(&[1, 1, 5, 30]) },
+            Client::Transactions { protocol: Protocol::Old, seconds: 1 },
             Client::Transactions { protocol: Protocol::New, seconds: self.random.pick(&[1, 5, 30]) },
             Client::ConsumerGroup,
             Client::ShareGroup(self.topic()),
@@ -188,7 +192,7 @@ impl Generator {
     }
 
     fn outage(&mut self) -> Outage {
-        self.random.pick(&[Outage::Stopped, Outage::Killed, Outage::AllStopped])
+        self.random.pick(&[Outage::Stopped, Outage::Killed, Outage::AllStopped, Outage::OthersLate])
     }
 
     fn any_outage(&mut self) -> Outage {

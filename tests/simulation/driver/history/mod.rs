@@ -36,8 +36,12 @@ pub struct Setup {
 pub enum Step {
     /// The clients work for this many seconds.
     Wait(u64),
+    /// The accident lasts until the clients are served again, as far as the cluster owes them that.
+    AwaitService,
     /// A client starts, and works until the history ends.
     Start(Client),
+    /// A producer sends this many batches to each topic at once, with `acks=1`.
+    Burst(usize),
     /// A copy of this machine's disk is taken, which a later accident may put back.
     Snapshot(usize),
     /// An accident begins. If another one lasts, that one is healed first.
@@ -88,7 +92,7 @@ pub enum Client {
         topic: Topic,
         is_read_committed: bool,
     },
-    /// A transactional producer. Each of its transactions stays open for up to `seconds`.
+    /// Transactional producers, one after the other. Each transaction stays open for up to `seconds`.
     Transactions {
         protocol: Protocol,
         seconds: u64,
@@ -174,7 +178,7 @@ pub enum Accident {
     BucketFails,
 }
 
-/// Who does not run at the moment when a broker's files are changed. All run again right afterwards.
+/// Who does not run at the moment when a broker's files are changed. That broker starts again right afterwards.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outage {
@@ -183,6 +187,8 @@ pub enum Outage {
     Killed,
     /// All brokers are stopped, and that broker is the last one.
     AllStopped,
+    /// The same, but the other brokers start only 20 seconds after that broker.
+    OthersLate,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -235,6 +241,8 @@ pub enum Action {
         moves_replicas: bool,
     },
     Rebalance,
+    /// Writes a backup of the metadata, and restores it this many seconds later.
+    Restore(u64),
     Restart {
         broker: Broker,
         kills: bool,

@@ -7,11 +7,12 @@ use std::path::PathBuf;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 use libc::{SIGKILL, SIGTERM};
 use support::FileFault;
+use tokio::task::{JoinHandle, spawn_local};
 use world::{ETCD, SECOND, Volume};
 
 use super::Operator;
 use crate::clients::{Connections, GROUP, OLD_PRODUCE, Pace, produce_request, succeeded};
-use crate::cluster::{Disk, address};
+use crate::cluster::Disk;
 use crate::history::{Accident, Broker, Outage, Topic};
 use crate::journal::{note, now, pause, wall_clock};
 
@@ -26,6 +27,9 @@ impl Operator {
             trouble.etcd = is_of_etcd(accident);
             trouble.bucket = matches!(accident, Accident::BucketHangs | Accident::BucketFails);
         });
+        if let Accident::Killed(_) | Accident::Stopped(_) | Accident::PowerFails(_) = accident {
+            self.replicas_before.replace(self.clients.view.borrow().partitions.clone());
+        }
         match *accident {
             Accident::Killed(broker) => cluster.stop([broker], SIGKILL).await,
             Accident::KilledAtFileOperation { broker, nth } => {
@@ -95,6 +99,7 @@ impl Operator {
     /// Ends an accident, and starts the servers that do not run.
     pub(super) async fn repair(&self, accident: &Accident) -> io::Result<()> {
         let cluster = self.cluster;
+        self.late_start.take().inspect(JoinHandle::abort);
         match *accident {
             Accident::KilledAtFileOperation { broker, .. } => cluster.stop([broker], SIGKILL).await,
             Accident::Paused(broker) => self.change_process(broker, |process| process.is_paused = false),
@@ -177,10 +182,11 @@ impl Operator {
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
         let cluster = self.cluster;
-        if outage == Outage::AllStopped {
+        if let Outage::AllStopped | Outage::OthersLate = outage {
             // Otherwise the last broker could accept records of which no other copy survives.
             self.clients.pace.set(Pace::Held);
             pause(3000).await;
+            self.change_trouble(|trouble| trouble.brokers.extend(cluster.brokers()));
             for other in cluster.brokers().filter(|other| *other != broker) {
                 cluster.stop([other], SIGTERM).await;
             }
@@ -189,18 +195,29 @@ impl Operator {
         match outage {
             Outage::Nobody => {}
             Outage::Killed => cluster.stop([broker], SIGKILL).await,
-            Outage::Stopped | Outage::AllStopped => cluster.stop([broker], SIGTERM).await,
+            Outage::Stopped | Outage::AllStopped | Outage::OthersLate => {
+                cluster.stop([broker], SIGTERM).await
+            }
         }
         change()?;
         Disk(broker).sync()?;
 
         cluster.start(broker);
-        for other in cluster.brokers() {
-            pause(self.clients.random(|random| random.pick(&[0, 100, 3000]))).await;
-            cluster.start(other);
-        }
         self.clients.pace.set(Pace::Usual);
-        self.change_trouble(|_| ());
+        let late: Vec<Broker> = cluster.brokers().filter(|other| cluster.process(*other).is_none()).collect();
+        if outage == Outage::OthersLate {
+            self.change_trouble(|trouble| trouble.brokers.retain(|other| *other != broker));
+            self.late_start.set(Some(spawn_local(async move {
+                pause(20_000).await;
+                late.into_iter().for_each(|other| cluster.start(other));
+            })));
+        } else {
+            for other in late {
+                pause(self.clients.random(|random| random.pick(&[0, 100, 3000]))).await;
+                cluster.start(other);
+            }
+            self.change_trouble(|trouble| trouble.brokers.clear());
+        }
         Ok(())
     }
 
@@ -285,11 +302,8 @@ impl Operator {
     async fn restore_metadata(&self, options: &str) {
         let copies: Vec<String> =
             self.cluster.brokers().map(|broker| Disk(broker).data().display().to_string()).collect();
-        let take_over = if self.cluster.has_bucket { "--take-over" } else { "" };
-        let (copies, etcd) = (copies.join(" "), address(ETCD));
-        let words =
-            format!("meta restore {copies} {options} {take_over} --yes --etcd http://{etcd} --cluster ketcd");
-        self.repeat(&words, async || self.cluster.run(&words).await, || true).await;
+        let arguments = format!("{} {options}", copies.join(" "));
+        self.repeat("meta restore", async || self.restore(&arguments).await, || true).await;
     }
 }
 

@@ -3,10 +3,11 @@
 use std::time::Duration;
 
 use libc::{SIGKILL, SIGTERM};
+use world::{ETCD, ROOT};
 
 use super::Operator;
 use crate::checker::Rule;
-use crate::cluster::Output;
+use crate::cluster::{Output, address};
 use crate::history::{Accident, Action, Broker, Topic, TopicKind, TopicSettings};
 use crate::journal::{fail, now, pause};
 
@@ -34,6 +35,7 @@ impl Operator {
 
             Action::Create { topic, settings } => {
                 clients.free_name(topic);
+                self.replicas_before.borrow_mut().remove(&topic.to_string());
                 if self.complete(action, &creation(topic, settings)).await {
                     clients.add_topic(topic, settings);
                 }
@@ -59,6 +61,7 @@ impl Operator {
                 self.cluster.ask(&format!("cluster drain {broker} {replicas}")).await;
             }
             Action::Rebalance => drop(self.cluster.ask("cluster rebalance").await),
+            Action::Restore(seconds) => return self.back_up_and_restore(seconds).await,
             Action::Restart { broker, kills, seconds } => return self.restart(broker, kills, seconds).await,
         }
         true
@@ -188,6 +191,34 @@ impl Operator {
         }
         self.cluster.ask(&format!("topic reassign {topic} {target}")).await;
         true
+    }
+
+    async fn back_up_and_restore(&self, seconds: u64) -> bool {
+        // An internal topic that is created after the backup would become a stray.
+        pause(2000).await;
+        if !self.owes_administration()
+            || !self.clients.waits.open().iter().all(|wait| wait.need.topic().is_some())
+        {
+            return false;
+        }
+        let folder = format!("{ROOT}/backups-{}", now().as_secs());
+        if !self.run_on_etcd(&format!("meta backup {folder}")).await.succeeded {
+            return false;
+        }
+        pause(seconds * 1000).await;
+        // After a restore, partitions wait for the brokers that are down.
+        self.change_trouble(|trouble| trouble.etcd = !trouble.brokers.is_empty() || trouble.bucket);
+        self.restore(&format!("{folder} --replace")).await.succeeded
+    }
+
+    /// Runs `ketcd meta restore` with these arguments.
+    pub(super) async fn restore(&self, arguments: &str) -> Output {
+        let take_over = if self.cluster.has_bucket { "--take-over" } else { "" };
+        self.run_on_etcd(&format!("meta restore {arguments} {take_over} --yes")).await
+    }
+
+    async fn run_on_etcd(&self, words: &str) -> Output {
+        self.cluster.run(&format!("{words} --etcd http://{} --cluster ketcd", address(ETCD))).await
     }
 
     async fn restart(&self, broker: Broker, kills: bool, seconds: u64) -> bool {

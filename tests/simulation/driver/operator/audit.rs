@@ -11,16 +11,13 @@ use ketcd_client::messages::{
     AlterPartitionReassignmentsRequest, BrokerId, ElectLeadersRequest, ListPartitionReassignmentsRequest,
 };
 
-use super::Operator;
 use super::health::HEALING_MAX;
+use super::{Operator, REPLICAS};
 use crate::checker::Rule;
 use crate::clients::reader::{LATEST, Reader, list_offset};
 use crate::clients::{Connections, Failure, Pace, Partition, name, succeeded};
 use crate::history::{Accident, Topic, TopicKind};
 use crate::journal::{check, fail, note, now, pause};
-
-/// The replicas of each internal topic, and the most replicas of any topic.
-const REPLICAS: usize = 3;
 
 /// How long a reader may get no further before the operator asks health again.
 const READING_MAX: Duration = Duration::from_secs(10);
@@ -34,7 +31,11 @@ impl Operator {
             self.persist_in(async || self.rotate_replicas().await).await;
             ends = self.persist_in(async || self.read_from_preferred_leaders().await).await;
         }
-        self.persist_in(async || self.check_internal_topics().await).await;
+        self.persist_in(async || {
+            self.look().await.map_err(String::from).and_then(|_| self.check_internal_topics())
+        })
+        .await;
+        self.were_several_down.set(false);
         self.persist_in(async || self.check_deliveries(&ends)).await;
         self.settle().await;
 
@@ -143,14 +144,6 @@ impl Operator {
         }
         check(ledger.borrow().read_whole(topic, &records, end));
         Ok(end)
-    }
-
-    async fn check_internal_topics(&self) -> Result<(), String> {
-        let partitions = self.look().await?;
-        let small =
-            partitions.iter().find(|one| one.topic.starts_with("__") && one.replicas.len() < REPLICAS);
-        small
-            .map_or(Ok(()), |partition| Err(format!("an internal topic has too few replicas: {partition:?}")))
     }
 
     /// Checks that the share group has got each record before these ends that is still there (rule G4).

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
-use super::Operator;
+use super::{Operator, REPLICAS};
 use crate::checker::Rule;
 use crate::clients::{Connections, Failure, Need, Partition, Wait};
 use crate::history::{Broker, Topic, TopicKind};
-use crate::journal::{fail, now, pause};
+use crate::journal::{check, fail, now, pause};
 
 /// How long after the last failure or return of a server the clients must be served again.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -27,6 +27,10 @@ impl Operator {
                 trouble.brokers
             });
 
+            if !self.were_several_down.get() {
+                check(self.check_internal_topics().map_err(|text| Rule::TooFewReplicas.broken(text)));
+            }
+
             let mut waits = self.clients.waits.open();
             waits.retain(|wait| wait.need.topic().is_none_or(|topic| self.clients.is_live(topic)));
             let is_overdue = |wait: &&Wait| now() - wait.since.max(self.troubled_at.get()) > OUTAGE_MAX;
@@ -36,6 +40,24 @@ impl Operator {
             }
             hidden_since = self.check_health_notices(waits.first(), hidden_since).await;
         }
+    }
+
+    /// Waits for the operations that the clients have begun by now, unless the cluster cannot serve them.
+    pub(super) async fn await_service(&self) {
+        pause(1000).await;
+        let began = now();
+        while self.clients.waits.open().iter().any(|wait| wait.since < began && self.owes(wait.need)) {
+            pause(500).await;
+        }
+    }
+
+    /// An internal topic has all its replicas even if it is created while a broker is down. If several are
+    /// down, it gets the missing replicas later.
+    pub(super) fn check_internal_topics(&self) -> Result<(), String> {
+        let view = self.clients.view.borrow();
+        let mut internal = view.partitions.values().filter(|partition| partition.topic.starts_with("__"));
+        let small = internal.find(|partition| partition.replicas.len() < REPLICAS);
+        small.map_or(Ok(()), |small| Err(format!("{} has the replicas {:?}", small.topic, small.replicas)))
     }
 
     /// Returns since when health has been good although the oldest operation of the clients fails.
@@ -73,7 +95,11 @@ impl Operator {
     pub(super) fn owes_topic(&self, topic: Topic) -> bool {
         let (trouble, settings) = (self.trouble.borrow(), self.settings(topic));
         let replicas = self.replicas(topic).unwrap_or_default();
-        let working = replicas.iter().filter(|broker| !trouble.brokers.contains(broker)).count();
+        let count =
+            |replicas: &[Broker]| replicas.iter().filter(|broker| !trouble.brokers.contains(broker)).count();
+        let before = self.replicas_before.borrow();
+        let before = before.get(&topic.to_string()).filter(|_| self.clients.has_kept_offsets(topic));
+        let working = count(&replicas).max(before.map_or(0, |before| count(&before.replicas)));
         let lacks_bucket = trouble.bucket && settings.kind == TopicKind::Tiered;
         working >= settings.min_isr.min(replicas.len())
             && !lacks_bucket

@@ -8,16 +8,19 @@ mod health;
 mod liveness;
 
 use std::cell::{Cell, RefCell};
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
-use tokio::task::spawn_local;
+use tokio::task::{JoinHandle, spawn_local};
 
-use crate::clients::{Clients, Connections, begin_at_earliest};
+use crate::clients::{Clients, Connections, Partition, begin_at_earliest};
 use crate::cluster::{Cluster, Disk};
 use crate::history::{Accident, Action, Broker, History, Step, json, name_of};
 use crate::journal::{note, note_meeting, now, pause};
+
+/// The replicas of each internal topic, and the most replicas of any topic.
+const REPLICAS: usize = 3;
 
 pub struct Operator {
     cluster: &'static Cluster,
@@ -25,11 +28,17 @@ pub struct Operator {
     /// The accident that has not healed yet.
     accident: RefCell<Option<Accident>>,
     trouble: RefCell<Trouble>,
+    /// Whether several brokers have been in trouble at once since the last audit.
+    were_several_down: Cell<bool>,
     /// When `trouble` has last changed.
     troubled_at: Cell<Duration>,
     /// The commands that could not succeed during the accident, and are repeated after it.
     postponed: RefCell<Vec<Action>>,
     drained: RefCell<BTreeSet<Broker>>,
+    /// The replicas that the topics had when a broker went down. No reassignment may do worse than keep them.
+    replicas_before: RefCell<BTreeMap<String, Partition>>,
+    /// The task that starts the brokers which come late after an outage.
+    late_start: Cell<Option<JoinHandle<()>>>,
     /// Whether health has reported lost records since the accident began.
     has_seen_loss: Cell<bool>,
 }
@@ -51,9 +60,12 @@ pub async fn play(history: &History, log_level: String) -> io::Result<()> {
         clients,
         accident: RefCell::default(),
         trouble: RefCell::default(),
+        were_several_down: Cell::default(),
         troubled_at: Cell::default(),
         postponed: RefCell::default(),
         drained: RefCell::default(),
+        replicas_before: RefCell::default(),
+        late_start: Cell::default(),
         has_seen_loss: Cell::default(),
     }));
 
@@ -75,7 +87,9 @@ impl Operator {
         note(format_args!("=== {}", json(step)));
         match step {
             Step::Wait(seconds) => pause(seconds * 1000).await,
+            Step::AwaitService => self.await_service().await,
             Step::Start(client) => self.clients.start(*client),
+            Step::Burst(batches) => self.clients.burst(*batches),
             Step::Snapshot(machine) => Disk(*machine).take_snapshot()?,
             Step::Accident(accident) => {
                 if self.accident.borrow().is_some() {
@@ -101,7 +115,12 @@ impl Operator {
             self.repair(accident).await?;
         }
         self.change_trouble(|trouble| *trouble = Trouble::default());
+        self.replicas_before.take();
         self.finish_actions().await;
+        // A request that was held up may still arrive, and the audit's elections would fence it.
+        if let Some(Accident::Links { .. }) = accident {
+            pause(10_000).await;
+        }
         self.audit(accident.as_ref()).await;
         self.cluster.check_panics();
         self.accident.take();
@@ -117,6 +136,7 @@ impl Operator {
 
     fn change_trouble(&self, change: impl FnOnce(&mut Trouble)) {
         change(&mut self.trouble.borrow_mut());
+        self.were_several_down.update(|were| were || self.trouble.borrow().brokers.len() > 1);
         self.troubled_at.set(now());
     }
 }

@@ -28,6 +28,9 @@ pub struct Search {
     /// How many accidents each history has
     #[arg(long, default_value_t = 2)]
     rounds: usize,
+    /// Skip the seeds whose steps lack one of these texts, such as links,trim
+    #[arg(long, value_delimiter = ',')]
+    with: Vec<String>,
     /// How many failed histories to shorten
     #[arg(long, default_value_t = 3)]
     shorten: usize,
@@ -66,8 +69,9 @@ impl Search {
     /// Returns whether all histories have passed.
     pub fn run(&self) -> io::Result<bool> {
         let totals = Mutex::new(Totals::new());
+        let histories = self.histories()?;
         on_all_cores(self.histories, |number, core| {
-            let history = History::random(self.from + number, self.rounds);
+            let history = histories[number as usize].clone();
             let mut outcome = self.options.sandbox.run(&history, core, None)?;
             if self.compare && number == 0 {
                 self.repeat(&history, core, &mut outcome)?;
@@ -84,11 +88,29 @@ impl Search {
         Ok(totals.failed() == 0)
     }
 
+    fn histories(&self) -> io::Result<Vec<History>> {
+        /// A text counts as wrong if this many seeds for each wanted history do not have it.
+        const SEEDS_PER_HISTORY: usize = 2000;
+
+        let is_wanted = |history: &History| {
+            let text = history.to_string();
+            self.with.iter().all(|wanted| text.contains(wanted))
+        };
+        let count = self.histories as usize;
+        let random = (self.from..).map(|seed| History::random(seed, self.rounds));
+        let wanted: Vec<History> =
+            random.take(count * SEEDS_PER_HISTORY).filter(is_wanted).take(count).collect();
+        if wanted.len() < count {
+            return Err(io::Error::other(format!("too few histories have all of {:?}", self.with)));
+        }
+        Ok(wanted)
+    }
+
     fn repeat(&self, history: &History, core: usize, first: &mut Outcome) -> io::Result<()> {
         let again = self.options.sandbox.run(history, core, None)?;
         println!(
             "seed {} has run twice, with the schedules {:016x} and {:016x}",
-            self.from, first.hash, again.hash
+            history.setup.seed, first.hash, again.hash
         );
         if again.hash != first.hash {
             first.violation.get_or_insert(Rule::SimulationFails.broken("the history does not repeat"));
