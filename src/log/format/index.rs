@@ -223,4 +223,10 @@ mod tests {
         assert_eq!(decode_times(&bytes, 3), None);
         assert_eq!(decode_times(&encode(&[entries[1], entries[0]]), 9), None);
     }
+
+    #[test]
+    fn zeros_are_no_entry() {
+        assert_eq!(decode_times(&[0; TIME_ENTRY_BYTES], 4), None);
+        assert_eq!(decode_times(&[], 4), Some(Vec::new()));
+    }
 }

@@ -20,8 +20,7 @@ pub enum HoleKind {
     Batches,
     /// The batches are intact, except that one of them has a wrong leader epoch.
     LeaderEpoch,
-    /// One batch of the segment has a wrong offset or leader epoch, and nothing shows which batch. Reads
-    /// still serve all batches.
+    /// One batch of the segment has a wrong offset or leader epoch, and nothing shows which batch.
     Ambiguous,
     /// The segment has no file.
     MissingFile,
@@ -85,15 +84,10 @@ impl Segment {
         self.holes.store((!holes.is_empty()).then(|| Arc::new(holes)));
     }
 
-    /// Returns the first hole that stops a reader which begins at the offset `from`. A hole of the kind
-    /// [`HoleKind::Ambiguous`] stops no reader.
+    /// Returns the first hole that stops a reader which begins at the offset `from`.
     pub fn hole_ahead_of(&self, from: i64) -> Option<Hole> {
         let holes = self.holes.load();
-        holes
-            .as_ref()?
-            .iter()
-            .find(|hole| hole.is_ahead_of(from) && hole.kind != HoleKind::Ambiguous)
-            .cloned()
+        holes.as_ref()?.iter().find(|hole| hole.is_ahead_of(from)).cloned()
     }
 
     /// Returns the position after the last hole before `offset`, or 0 if there is no such hole.

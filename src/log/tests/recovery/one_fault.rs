@@ -227,6 +227,20 @@ fn time_index_alone_deletes_no_segment() {
 }
 
 #[test]
+fn time_index_alone_does_not_age_a_tiered_segment() {
+    for timestamp in [0_i64, 1000] {
+        let (mut fixture, _) = stopped_log(Topic::Trimmed, Stop::Clean);
+        remove_files(&fixture, &[SEGMENT_LIST]);
+        let one_entry = [&timestamp.to_be_bytes()[..], &[0; 4]].concat();
+        fs::write(fixture.file(&SegmentFile::TimeIndex.name(0)), one_entry).unwrap();
+
+        let (log, _) = open(&mut fixture, Topic::Trimmed);
+        let (summaries, _) = log.summarize(at(0)).wait_blocking().unwrap();
+        assert_eq!(summaries[0].last_written_ms, summaries[1].last_written_ms);
+    }
+}
+
+#[test]
 fn missing_segment_of_a_compacted_log_is_a_hole() {
     try_segment(Topic::Compacted, Stop::Clean, &SegmentFile::Log.name(6), FileFault::Removed);
 }

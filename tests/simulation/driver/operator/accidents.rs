@@ -27,9 +27,7 @@ impl Operator {
             trouble.etcd = is_of_etcd(accident);
             trouble.bucket = matches!(accident, Accident::BucketHangs | Accident::BucketFails);
         });
-        if let Accident::Killed(_) | Accident::Stopped(_) | Accident::PowerFails(_) = accident {
-            self.replicas_before.replace(self.clients.view.borrow().partitions.clone());
-        }
+        self.replicas_before.replace(self.clients.view.borrow().partitions.clone());
         match *accident {
             Accident::Killed(broker) => cluster.stop([broker], SIGKILL).await,
             Accident::KilledAtFileOperation { broker, nth } => {

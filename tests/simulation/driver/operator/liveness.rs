@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Operator, REPLICAS};
 use crate::checker::Rule;
 use crate::clients::{Connections, Failure, Need, Partition, Wait};
-use crate::history::{Broker, Topic, TopicKind};
+use crate::history::{Accident, Broker, Topic, TopicKind};
 use crate::journal::{check, fail, now, pause};
 
 /// How long after the last failure or return of a server the clients must be served again.
@@ -93,17 +93,29 @@ impl Operator {
 
     /// Whether a topic has as many working replicas as its writes need, and its records are within reach.
     pub(super) fn owes_topic(&self, topic: Topic) -> bool {
-        let (trouble, settings) = (self.trouble.borrow(), self.settings(topic));
+        let settings = self.settings(topic);
         let replicas = self.replicas(topic).unwrap_or_default();
-        let count =
-            |replicas: &[Broker]| replicas.iter().filter(|broker| !trouble.brokers.contains(broker)).count();
-        let before = self.replicas_before.borrow();
-        let before = before.get(&topic.to_string()).filter(|_| self.clients.has_kept_offsets(topic));
-        let working = count(&replicas).max(before.map_or(0, |before| count(&before.replicas)));
-        let lacks_bucket = trouble.bucket && settings.kind == TopicKind::Tiered;
-        working >= settings.min_isr.min(replicas.len())
+        let lacks_bucket = self.trouble.borrow().bucket && settings.kind == TopicKind::Tiered;
+        self.working_replicas(topic, &replicas) >= settings.min_isr.min(replicas.len())
             && !lacks_bucket
             && !self.clients.ledger.borrow().is_exposed(topic)
+    }
+
+    /// How many of these replicas can serve. Those that were added during the accident need one to copy from.
+    /// And no reassignment may prefer a broker that was dead from the beginning to one that works (rule U4).
+    fn working_replicas(&self, topic: Topic, replicas: &[Broker]) -> usize {
+        let trouble = self.trouble.borrow();
+        let count =
+            |replicas: &[Broker]| replicas.iter().filter(|one| !trouble.brokers.contains(one)).count();
+        let is_dead = matches!(
+            *self.accident.borrow(),
+            Some(Accident::Killed(_) | Accident::Stopped(_) | Accident::PowerFails(_))
+        );
+        match self.replicas_before.borrow().get(&topic.to_string()).map(|before| count(&before.replicas)) {
+            Some(0) => 0,
+            Some(before) if is_dead => before.max(count(replicas)),
+            _ => count(replicas),
+        }
     }
 
     /// The replicas of a topic, as the clients have last seen them.

@@ -35,7 +35,7 @@ pub struct Operator {
     /// The commands that could not succeed during the accident, and are repeated after it.
     postponed: RefCell<Vec<Action>>,
     drained: RefCell<BTreeSet<Broker>>,
-    /// The replicas that the topics had when a broker went down. No reassignment may do worse than keep them.
+    /// The replicas that the topics had when the accident began.
     replicas_before: RefCell<BTreeMap<String, Partition>>,
     /// The task that starts the brokers which come late after an outage.
     late_start: Cell<Option<JoinHandle<()>>>,
