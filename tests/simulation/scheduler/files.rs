@@ -5,7 +5,7 @@ use std::path::Path;
 
 use world::{CLIENTS, EPOCH, SECOND, Volume, World};
 
-use crate::time::{sleep_until, timespec};
+use crate::time::{timespec, wait_until};
 use crate::{IS_SIMULATED, fail, now, unsimulated};
 
 /// Where a file is.
@@ -65,9 +65,9 @@ fn operate(place: impl FnOnce() -> Place, usual: i64) -> bool {
     let longest = if volume() == Volume::Slow { SECOND / 3 } else { usual };
     let duration = world::with(|world| world.draw() % (longest.cast_unsigned() + 1));
     world::with(count_down);
-    sleep_until(now() + duration.cast_signed());
+    wait_until(now() + duration.cast_signed());
     while volume() == Volume::Hangs {
-        sleep_until(now() + SECOND / 4);
+        wait_until(now() + SECOND / 4);
     }
     volume() != Volume::Fails
 }
@@ -105,7 +105,8 @@ operations! {
     pwrite64(file: c_int, bytes: *const c_void, length: usize, at: i64) -> isize, Place::of_descriptor(file);
     ftruncate64(file: c_int, length: i64) -> c_int, Place::of_descriptor(file);
     rename(from: *const c_char, to: *const c_char) -> c_int, Place::of_path(to);
-    linkat(a: c_int, from: *const c_char, b: c_int, to: *const c_char, flags: c_int) -> c_int, Place::of_path(to);
+    linkat(a: c_int, from: *const c_char, b: c_int, to: *const c_char, flags: c_int) -> c_int,
+        Place::of_path(to);
     unlink(path: *const c_char) -> c_int, Place::of_path(path);
     unlinkat(folder: c_int, name: *const c_char, flags: c_int) -> c_int, Place::of_descriptor(folder);
     mkdir(path: *const c_char, mode: c_uint) -> c_int, Place::of_path(path);

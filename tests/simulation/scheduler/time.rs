@@ -16,7 +16,7 @@ pub const fn timespec(nanoseconds: i64) -> timespec {
 }
 
 /// Lets the other threads run until the monotonic clock has reached `deadline`.
-pub fn sleep_until(deadline: i64) {
+pub fn wait_until(deadline: i64) {
     while world::wait(Wait::Nothing, deadline) {}
 }
 
@@ -49,7 +49,7 @@ unsafe extern "C" fn clock_nanosleep(
 ) -> c_int {
     let since = if flags & libc::TIMER_ABSTIME == 0 { 0 } else { read(clock) };
     // SAFETY: the caller has passed a time.
-    sleep_until(now().saturating_add(nanoseconds(unsafe { &*time }) - since));
+    wait_until(now().saturating_add(nanoseconds(unsafe { &*time }) - since));
     0
 }
 

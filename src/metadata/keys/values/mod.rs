@@ -445,7 +445,7 @@ impl PartitionImage {
         self.replicas.iter().copied().filter(|id| !self.adding.contains(id)).collect()
     }
 
-    /// Whether the partition has one replica, apart from replicas that are being added and have not caught up.
+    /// Whether the partition has one replica, apart from added replicas that have not caught up.
     pub fn has_one_copy(&self) -> bool {
         let has_caught_up = self.isr.iter().chain(&self.elr).any(|entry| self.adding.contains(&entry.id));
         self.original_replicas().len() == 1 && !has_caught_up

@@ -15,7 +15,6 @@ pub use connections::{Connections, Failure, Partition, View, name, succeeded};
 pub use producer::{OLD_PRODUCE, produce_request};
 pub use share::begin_at_earliest;
 use support::Random;
-use tokio::task::spawn_local;
 pub use waiting::{Need, Wait, Waits};
 
 use crate::checker::{Commits, Deliveries, Ledger};
@@ -84,8 +83,8 @@ impl Clients {
         self.topics
             .borrow_mut()
             .insert(topic, TopicState { settings, is_deleted: false, was_deleted: false });
-        spawn_local(producer::idempotent(self, topic));
-        spawn_local(reader::follow(self, topic, settings.has_transactions, 300));
+        detach(producer::idempotent(self, topic));
+        detach(reader::follow(self, topic, settings.has_transactions, 300));
     }
 
     /// Makes the clients ignore the deleted topic that had this topic's name, which a broker may still list.
@@ -98,25 +97,20 @@ impl Clients {
     pub fn start(&'static self, client: Client) {
         match client {
             Client::Producer { topic, .. } | Client::SlowReader { topic, .. } | Client::ShareGroup(topic)
-                if self.topic(topic).is_none() =>
-            {
-                return;
-            }
-            Client::Producer { topic, acks } => spawn_local(producer::plain(self, topic, acks)),
+                if self.topic(topic).is_none() => {}
+            Client::Producer { topic, acks } => detach(producer::plain(self, topic, acks)),
             Client::SlowReader { topic, is_read_committed } => {
-                spawn_local(reader::follow(self, topic, is_read_committed, 8_000))
+                detach(reader::follow(self, topic, is_read_committed, 8_000))
             }
-            Client::Transactions { protocol, seconds } => {
-                spawn_local(transactions::run(self, protocol, seconds))
-            }
-            Client::ConsumerGroup => spawn_local(group::run(self)),
-            Client::ShareGroup(topic) => spawn_local(share::run(self, topic)),
-        };
+            Client::Transactions { protocol, seconds } => detach(transactions::run(self, protocol, seconds)),
+            Client::ConsumerGroup => detach(group::run(self)),
+            Client::ShareGroup(topic) => detach(share::run(self, topic)),
+        }
     }
 
     pub fn burst(&'static self, batches: usize) {
         for topic in self.live_topics() {
-            spawn_local(producer::burst(self, topic, batches));
+            detach(producer::burst(self, topic, batches));
         }
     }
 
@@ -179,4 +173,9 @@ impl Clients {
     fn with_commits<T>(&self, topic: Topic, group: &str, work: impl FnOnce(&mut Commits) -> T) -> T {
         work(self.commits.borrow_mut().entry((topic, group.to_owned())).or_default())
     }
+}
+
+/// Lets a client work beside the steps of the history.
+fn detach(client: impl Future + 'static) {
+    tokio::task::spawn_local(client);
 }

@@ -178,7 +178,7 @@ pub enum Accident {
     BucketFails,
 }
 
-/// Who does not run at the moment when a broker's files are changed. That broker starts again right afterwards.
+/// Who does not run at the moment when a broker's files are changed. That broker then starts at once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Outage {
@@ -272,8 +272,9 @@ impl History {
     }
 
     pub fn has_tiered_topic(&self) -> bool {
-        self.steps.iter().any(|step| {
-            matches!(step, Step::Operator(Action::Create { settings, .. }) if settings.kind == TopicKind::Tiered)
+        self.steps.iter().any(|step| match step {
+            Step::Operator(Action::Create { settings, .. }) => settings.kind == TopicKind::Tiered,
+            _ => false,
         })
     }
 }

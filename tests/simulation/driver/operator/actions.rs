@@ -52,7 +52,7 @@ impl Operator {
                 return self.reassign(topic, to.len(), &format!("0={}", brokers.join(","))).await;
             }
             Action::ChangeReplicationFactor { topic, replicas } => {
-                return self.change_replication_factor(topic, replicas).await;
+                return self.reassign(topic, replicas, &format!("--replication-factor {replicas}")).await;
             }
             Action::Elect => drop(self.cluster.ask("cluster elect").await),
             Action::Drain { broker, moves_replicas } => {
@@ -159,8 +159,9 @@ impl Operator {
 
     /// Whether no topic has this topic's name, or may get or lose it by a command that was postponed.
     fn is_name_free(&self, topic: Topic) -> bool {
-        let is_postponed = self.postponed.borrow().iter().any(|action| {
-            matches!(action, Action::Delete(other) | Action::Create { topic: other, .. } if other.has_name_of(topic))
+        let is_postponed = self.postponed.borrow().iter().any(|action| match action {
+            Action::Delete(other) | Action::Create { topic: other, .. } => other.has_name_of(topic),
+            _ => false,
         });
         !is_postponed && !self.clients.live_topics().iter().any(|other| other.has_name_of(topic))
     }
@@ -174,11 +175,6 @@ impl Operator {
         if self.cluster.ask(&format!("topic undelete {topic}")).await.succeeded {
             self.clients.set_deleted(topic, false);
         }
-    }
-
-    /// The command chooses the replicas that stay, so it must not choose one that is down.
-    async fn change_replication_factor(&self, topic: Topic, replicas: usize) -> bool {
-        self.reassign(topic, replicas, &format!("--replication-factor {replicas}")).await
     }
 
     async fn reassign(&self, topic: Topic, replicas: usize, target: &str) -> bool {

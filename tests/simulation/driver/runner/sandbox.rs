@@ -63,6 +63,10 @@ impl Sandbox {
         // If the namespaces cannot be made, nothing reads the history, and the output says why.
         let _ = child.stdin.take().expect("it is piped").write_all(history.to_string().as_bytes());
         let output = child.wait_with_output()?;
+        if output.stderr.starts_with(b"unshare:") {
+            let reason = String::from_utf8_lossy(&output.stderr);
+            return Err(io::Error::other(format!("the simulation needs root or user namespaces: {reason}")));
+        }
         Ok(serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
             let violation = Rule::SimulationFails.broken(String::from_utf8_lossy(&output.stderr).trim());
             Outcome { violation: Some(violation), ..Outcome::default() }
