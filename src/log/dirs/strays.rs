@@ -19,12 +19,12 @@ use super::{LogDirs, housekeeping};
 use crate::background::io_threads::Work;
 use crate::error::{OpenError, Unusable};
 use crate::format::file_names::{index_of_stray, partition_of_stray};
+use crate::log_dir::LogDir;
 use crate::log_dir::offset_checkpoints::{Checkpoint, Offsets};
-use crate::log_dir::on_disk::{Found, read_topic_id, write_topic_id};
+use crate::log_dir::on_disk::{Found, clear_list, read_topic_id, write_topic_id};
 use crate::log_dir::strays::{
     Extent, NAME_IS_TAKEN, RenamedStray, SetAsideNote, extent_on_disk, keep, read_offset,
 };
-use crate::log_dir::{LogDir, gate};
 use crate::partition_log::Log;
 use crate::removal_reason::RemovalReason;
 
@@ -139,7 +139,7 @@ impl LogDirs {
                 log_dir.write_checkpoints(|all| all.change(kind, &log_dir.volume, add)).map_err(failed)?;
             }
             // No recovery has removed the rows that a power failure made wrong.
-            gate::remove_segment_list(&log_dir.volume, &name).map_err(failed)?;
+            clear_list(&log_dir.volume, &name).map_err(failed)?;
             log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use ketcd_base::sys::Volume;
 use ketcd_base::types::{Offset, TopicId, TopicPartition};
 
-use super::LogDir;
 use super::identity::read_stamp;
 use super::offset_checkpoints::Checkpoint;
+use super::{LogDir, gate};
 use crate::format::clean_shutdown::LogEnd;
 use crate::format::file_names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, SEGMENT_LIST};
 use crate::format::{checkpoint, offset};
-use crate::segment::list::{Header, Rows};
+use crate::segment::list::{Header, Notes, Rows};
 
 /// A log on the disk that was not opened yet.
 #[derive(Debug, Clone)]
@@ -68,4 +68,16 @@ pub(crate) fn read_list(volume: &Volume, partition: &str) -> io::Result<Option<(
     let header = Header::new(topic_id, stamp);
     let file = volume.read(&format!("{partition}/{SEGMENT_LIST}"))?.unwrap_or_default();
     Ok(Some((header, Rows::decode(&file, header))))
+}
+
+/// Durably removes all rows and notes from the `ketcd-segments` of a log that is not open, except for
+/// [`Notes::removed_end`]. Nothing else shows which followers have missed a tombstone (rule F9).
+pub(crate) fn clear_list(volume: &Volume, directory: &str) -> io::Result<()> {
+    match read_list(volume, directory)? {
+        Some((header, Rows { notes: Notes { removed_end: removed_end @ Some(_), .. }, .. })) => {
+            let file = [header.encode(), Notes { removed_end, ..Notes::default() }.encode()].concat();
+            volume.write_atomically(&format!("{directory}/{SEGMENT_LIST}"), &file)
+        }
+        _ => gate::remove_segment_list(volume, directory),
+    }
 }

@@ -102,11 +102,15 @@ impl Leader {
 
     /// Returns whether this leader reaches too few replicas for `acks=all`, although the other replicas would
     /// be enough without it.
+    ///
+    /// With `min.insync.replicas=1`, a leader could go on alone. But its records would have no second copy,
+    /// and it may reach no transaction coordinator. So it does that only if a hand-over could lose records.
     pub fn is_cut_off(&self) -> bool {
         let others =
             self.followers.iter().filter(|other| other.may_join && !self.is_catching_up(other)).count();
         let reachable = 1 + others - self.broken_links().count();
-        reachable < self.min_isr() && others >= self.min_isr()
+        let needed = if self.has_unreplicated_writes { self.min_isr() } else { self.min_isr().max(2) };
+        reachable < needed && others >= needed
     }
 
     /// Returns whether a follower is reachable but is still copying the log, for example in a reassignment.

@@ -56,6 +56,18 @@ fn leader_with_one_follower_neither_removes_it_early_nor_hands_over() {
 }
 
 #[test]
+fn leader_that_could_go_on_alone_hands_over_unless_that_may_lose_records() {
+    for acks_all in [true, false] {
+        let mut world = cluster(3, 1);
+        world.cut_off(1);
+        world.produce(1, acks_all);
+        world.run(REACTION);
+        assert_eq!(world.leader(), Some(if acks_all { 2 } else { 1 }));
+        world.ends_well();
+    }
+}
+
+#[test]
 fn follower_stays_while_the_other_one_has_not_responded() {
     guarded(&[Mutation::L14NotResponded], || {
         let mut world = cluster(3, 2);

@@ -49,6 +49,8 @@ pub struct TopicState {
     /// From the request to delete the topic until it is undeleted, clients leave it alone.
     pub is_deleted: bool,
     pub was_deleted: bool,
+    /// Whether a producer has sent records with `acks=1`.
+    pub has_acks_1: bool,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -82,7 +84,7 @@ impl Clients {
         self.ledger.borrow_mut().create(topic, settings.kind == TopicKind::Compacted);
         self.topics
             .borrow_mut()
-            .insert(topic, TopicState { settings, is_deleted: false, was_deleted: false });
+            .insert(topic, TopicState { settings, is_deleted: false, was_deleted: false, has_acks_1: false });
         detach(producer::idempotent(self, topic));
         detach(reader::follow(self, topic, settings.has_transactions, 300));
     }

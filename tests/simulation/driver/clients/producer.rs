@@ -127,6 +127,7 @@ async fn send_new(connections: &mut Connections, topic: Topic, acks: i16) -> Res
     }
     let mut batch = Batch::new(connections.clients, topic, BatchBuilder::new(), None);
     batch.request.acks = acks;
+    connections.clients.topics.borrow_mut().entry(topic).and_modify(|state| state.has_acks_1 |= acks == 1);
     batch.send(connections, OLD_PRODUCE).await
 }
 

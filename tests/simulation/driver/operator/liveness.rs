@@ -81,7 +81,7 @@ impl Operator {
             && match need {
                 Need::InternalTopics => true,
                 Need::Topic(topic) => self.owes_topic(topic),
-                Need::Transaction(_) => transactional.all(|topic| self.owes_topic(topic)),
+                Need::Transaction(_) => transactional.all(|topic| self.owes_transactions(topic)),
             }
     }
 
@@ -101,6 +101,16 @@ impl Operator {
             && !self.clients.ledger.borrow().is_exposed(topic)
     }
 
+    /// A leader that is cut off from the coordinators cannot serve transactions. It keeps its partition if it
+    /// has only one follower, or if it can go on alone and a hand-over could lose records (rule L15).
+    fn owes_transactions(&self, topic: Topic) -> bool {
+        let may_be_cut_off = matches!(*self.accident.borrow(), Some(Accident::Links { .. }));
+        let has_one_follower = self.replicas(topic).is_some_and(|replicas| replicas.len() < REPLICAS);
+        let goes_on_alone = self.settings(topic).min_isr == 1
+            && self.clients.topic(topic).is_some_and(|state| state.has_acks_1);
+        self.owes_topic(topic) && !(may_be_cut_off && (has_one_follower || goes_on_alone))
+    }
+
     /// How many of these replicas can serve. Those that were added during the accident need one to copy from.
     /// And no reassignment may prefer a broker that was dead from the beginning to one that works (rule U4).
     fn working_replicas(&self, topic: Topic, replicas: &[Broker]) -> usize {
@@ -109,7 +119,7 @@ impl Operator {
             |replicas: &[Broker]| replicas.iter().filter(|one| !trouble.brokers.contains(one)).count();
         let is_dead = matches!(
             *self.accident.borrow(),
-            Some(Accident::Killed(_) | Accident::Stopped(_) | Accident::PowerFails(_))
+            Some(Accident::Killed(_) | Accident::Stopped(_) | Accident::Paused(_) | Accident::PowerFails(_))
         );
         match self.replicas_before.borrow().get(&topic.to_string()).map(|before| count(&before.replicas)) {
             Some(0) => 0,
