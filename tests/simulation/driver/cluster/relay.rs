@@ -128,6 +128,8 @@ impl Relay {
                 }
             }
             if read? == 0 {
+                // After a fault, TCP sends one packet at a time, so the end comes after the last bytes.
+                pause(1).await;
                 return to.shutdown().await;
             }
             // What has arrived meanwhile was sent at about the same time.
