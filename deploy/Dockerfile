@@ -4,7 +4,7 @@
 #   In the place of apache/kafka and Confluent's images, for Compose files and Testcontainers: their variables, scripts and tools.
 # Where no registry is reached, RUST and DEBIAN name images of yours; with --build-context program=FOLDER nothing is compiled:
 # FOLDER has ketcd.
-ARG RUST=docker.io/library/rust:1.95-bookworm
+ARG RUST=docker.io/library/rust:1.100-bookworm
 ARG DEBIAN=docker.io/library/debian:12-slim
 
 FROM ${RUST} AS build

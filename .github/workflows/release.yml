@@ -19,7 +19,7 @@ jobs:
     runs-on: ${{ matrix.runner }}
     # buildah and the tests of the program need the privileges.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       options: --privileged
     env:
       STORAGE_DRIVER: vfs

@@ -19,7 +19,7 @@ jobs:
     timeout-minutes: 120
     # The set-up installs Debian's packages. Network namespaces, loop devices and control groups need the privileges.
     container:
-      image: rust:1.95-bookworm
+      image: rust:1.100-bookworm
       # In a namespace of its own, a new control group could not limit memory.
       options: --privileged --init --cgroupns=host
     env:
@@ -30,11 +30,11 @@ jobs:
       - uses: actions/checkout@v4
       - uses: actions/setup-go@v5
         with:
-          go-version: stable
+          go-version: "1.27"
           cache: false
       - uses: actions/setup-node@v4
         with:
-          node-version: 20
+          node-version: 26
       # The set-up takes MinIO, cargo-deny, actionlint and ShellCheck from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -66,7 +66,7 @@ jobs:
     timeout-minutes: 60
     steps:
       - uses: actions/checkout@v4
-      - run: brew install protobuf && rustup default 1.95
+      - run: brew install protobuf && rustup default 1.100
       - uses: Swatinem/rust-cache@v2
       - run: cargo build --locked
       - run: tests/packaging/packages/try.sh target/debug/ketcd

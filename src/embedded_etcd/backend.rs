@@ -42,7 +42,7 @@ impl Backend {
             .truncate(false)
             .mode(0o600)
             .open(path);
-        let file = FileBackend::new(options.map_err(redb::StorageError::Io)?)?;
+        let file = FileBackend::new(options.map_err(redb::StorageError::Io)?);
         // Only the owner may change the mode, and some file systems have none.
         if let Err(error) = private::restrict(path) {
             warn!(path = %path.display(), %error, "other users may be able to read the metadata");
@@ -85,7 +85,7 @@ impl Backend {
 }
 
 impl StorageBackend for Backend {
-    fn len(&self) -> Result<u64, std::io::Error> {
+    fn len(&self) -> Result<u64, BackendError> {
         let len = self.0.file.len()?;
         if !self.0.measured.swap(true, Ordering::Relaxed) && self.is_unfinished(len)? {
             // redb creates a database only in an empty file.
@@ -95,22 +95,22 @@ impl StorageBackend for Backend {
         Ok(len)
     }
 
-    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), std::io::Error> {
+    fn read(&self, offset: u64, out: &mut [u8]) -> Result<(), BackendError> {
         self.0.file.read(offset, out)
     }
 
-    fn set_len(&self, len: u64) -> Result<(), std::io::Error> {
+    fn set_len(&self, len: u64) -> Result<(), BackendError> {
         #[cfg(test)]
         self.0.fault.write()?;
         self.0.file.set_len(len)
     }
 
-    fn sync_data(&self) -> Result<(), std::io::Error> {
+    fn sync_data(&self) -> Result<(), BackendError> {
         if !self.0.fsync {
             return Ok(());
         }
         #[cfg(test)]
-        let synced = self.0.fault.sync().and_then(|()| self.0.file.sync_data());
+        let synced = self.0.fault.sync().map_err(BackendError::from).and_then(|()| self.0.file.sync_data());
         #[cfg(not(test))]
         let synced = self.0.file.sync_data();
         if synced.is_err() {
@@ -119,13 +119,13 @@ impl StorageBackend for Backend {
         synced
     }
 
-    fn write(&self, offset: u64, data: &[u8]) -> Result<(), std::io::Error> {
+    fn write(&self, offset: u64, data: &[u8]) -> Result<(), BackendError> {
         #[cfg(test)]
         self.0.fault.write()?;
         self.0.file.write(offset, data)
     }
 
-    fn close(&self) -> Result<(), std::io::Error> {
+    fn close(&self) -> Result<(), BackendError> {
         // Without `fsync` only a clean stop guarantees a complete file.
         if !self.0.fsync {
             self.0.file.sync_data()?;

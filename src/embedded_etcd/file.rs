@@ -13,7 +13,9 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use ketcd_base::types::random;
-use redb::{Builder, Database, ReadableDatabase, ReadableTable, StorageError, TableDefinition};
+use redb::{
+    Builder, CompactionMode, Database, ReadableDatabase, ReadableTable, StorageError, TableDefinition,
+};
 
 use super::backend::Backend;
 use super::mvcc::Revision;
@@ -227,7 +229,7 @@ impl File {
 
     /// Returns unused space of the file to the system.
     pub fn defragment(&mut self) -> Result<(), FileError> {
-        self.database.compact().map(drop).map_err(|error| self.error(error.into()))
+        self.database.compact(CompactionMode::Balanced).map(drop).map_err(|error| self.error(error.into()))
     }
 }
 

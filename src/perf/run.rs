@@ -169,7 +169,7 @@ impl Run {
 
     /// Reports the totals once a second. Never ends.
     async fn report_progress(&self, plan: Plan) {
-        for seconds in 1_u64.. {
+        for seconds in 1..u64::MAX {
             tokio::time::sleep(Duration::from_secs(1)).await;
             (plan.progress)(seconds, self.totals.get());
         }

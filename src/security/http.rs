@@ -206,7 +206,7 @@ impl HttpClient {
 /// reqwest builds a client only if rustls has a default provider.
 pub fn install_crypto_provider() {
     // This fails only if the provider is installed already.
-    let _ = rustls::crypto::ring::default_provider().install_default();
+    let _ = crate::tls::provider().install_default();
 }
 
 /// reqwest would send the login of a URL beside the configured one.

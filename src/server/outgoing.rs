@@ -174,7 +174,7 @@ impl Outgoing {
 fn slices<'a>(
     chunks: impl Iterator<Item = &'a Chunk>,
     bytes_max: usize,
-) -> SmallVec<[IoSlice<'a>; WRITE_CHUNKS_MAX]> {
+) -> SmallVec<IoSlice<'a>, WRITE_CHUNKS_MAX> {
     let mut left = bytes_max;
     let parts = chunks.take(WRITE_CHUNKS_MAX).map_while(|Chunk { bytes, .. }| {
         let part = bytes.get(..left).unwrap_or(bytes);

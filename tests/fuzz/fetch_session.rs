@@ -29,8 +29,7 @@ pub fn run(data: &[u8]) {
     let sessions = FetchSessions::new(SESSIONS_MAX, BYTES_MAX);
     let mut known: Vec<SessionModel> = Vec::new();
     let mut now = Duration::ZERO;
-    for request in data.chunks_exact(6) {
-        let &[who, epoch, seconds, named, forgotten, flags] = request else { return };
+    for &[who, epoch, seconds, named, forgotten, flags] in data.as_chunks().0 {
         now += Duration::from_secs(seconds.into());
         let at = usize::from(who) % (known.len() + 1);
         let (id, next) = known.get(at).map_or((i32::from(who), 1), |session| (session.id, session.epoch));

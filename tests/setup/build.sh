@@ -1,7 +1,7 @@
 #!/usr/bin/env bash
 # Installs the build dependencies besides the Rust toolchain: protoc and Google's .proto files (for etcd's API).
 . "$(dirname "$0")/lib.sh"
-has cargo || die "cargo not found: install a Rust toolchain first (rustup, version 1.95 or newer)"
+has cargo || die "cargo not found: install a Rust toolchain first (rustup, version 1.100 or newer)"
 if [ "$(uname -s)" = Darwin ]; then
     has protoc || die "the build needs protoc: brew install protobuf"
     exit 0

@@ -44,7 +44,7 @@ install_debian() {
 build_current() {
   [ -x "$current/etcd" ] && [ -x "$current/etcdctl" ] && [ -x "$current/etcdutl" ] && return 0
   if ! command -v go >/dev/null; then
-    echo "etcd.sh: Go not found: etcd $version is not built, its tests are skipped (Go 1.25 or later is needed)" >&2
+    echo "etcd.sh: Go not found: etcd $version is not built, its tests are skipped (Go 1.27 or later is needed)" >&2
     return 1
   fi
   mkdir -p "$peers"

@@ -6,7 +6,7 @@
 . "$(dirname "$0")/lib.sh"
 
 install_linters() {
-    local packages=(mypy==2.5.0 ruff==0.17.8)
+    local packages=(mypy==2.5.0 ruff==0.17.9)
     take_turns linters
 
     if conda_install shellcheck shellcheck=0.11.0; then PATH=$peers/shellcheck/bin:$PATH; fi

@@ -117,6 +117,11 @@ fn advance(unread: &mut VecDeque<(i32, i64)>, mut frame: Bytes) -> usize {
 fn tls(authority: &Path) -> ClientConnection {
     let mut trusted = RootCertStore::empty();
     trusted.add(CertificateDer::from_pem_file(authority).expect("a certificate")).expect("an authority");
-    let config = ClientConfig::builder().with_root_certificates(trusted).with_no_client_auth();
+    let builder = ClientConfig::builder_with_provider(Arc::new(ketcd::security::tls::provider()));
+    let config = builder
+        .with_safe_default_protocol_versions()
+        .expect("versions of TLS")
+        .with_root_certificates(trusted)
+        .with_no_client_auth();
     ClientConnection::new(Arc::new(config), "localhost".try_into().expect("a name")).expect("a client of TLS")
 }

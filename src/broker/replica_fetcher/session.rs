@@ -143,7 +143,7 @@ impl Session {
 }
 
 /// Adds a partition to a request. Partitions come sorted, so only the last topic can be the same.
-fn add_partition(topics: &mut SmallVec<[FetchTopic; 1]>, topic: TopicId, asked: FetchPartition) {
+fn add_partition(topics: &mut SmallVec<FetchTopic, 1>, topic: TopicId, asked: FetchPartition) {
     match topics.last_mut() {
         Some(last) if last.id == topic.uuid() => last.partitions.push(asked),
         _ => topics.push(FetchTopic {

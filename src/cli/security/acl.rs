@@ -1,7 +1,5 @@
 //! `ketcd acl`: ACLs, over Kafka's protocol.
 
-use std::convert::Infallible;
-
 use ketcd_admin::acl::word;
 pub use ketcd_admin::acl::{AclRow, rows};
 use ketcd_client::admin::acls::{self, Filter};
@@ -55,7 +53,7 @@ impl ResourceArgs {
 }
 
 /// The name of a user; `User:NAME`, as Kafka's tools write it, is the same.
-fn user(text: &str) -> Result<String, Infallible> {
+fn user(text: &str) -> Result<String, !> {
     Ok(text.strip_prefix("User:").unwrap_or(text).to_owned())
 }
 

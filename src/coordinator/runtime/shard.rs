@@ -23,7 +23,7 @@ pub trait Shard: Default + Send + 'static {
     /// The purpose of a deadline.
     type Timer: Ord + Clone + Send + 'static;
     /// Work outside of the shard that may start when the records of its step are committed, for example
-    /// requests to other brokers. Its result is a command. [`std::convert::Infallible`] if there is none.
+    /// requests to other brokers. Its result is a command. [`!`] if there is none.
     type Task: Send + 'static;
     /// The part of the configuration that the logic needs.
     type Settings: Send + Sync + 'static;

@@ -1,7 +1,6 @@
 //! One shard: the state of every share partition that belongs to one partition of `__share_group_state`.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::convert::Infallible;
 
 use ketcd_base::types::{Millis, Producer, ProducerId};
 use ketcd_metadata::image::ClusterImage;
@@ -81,8 +80,8 @@ impl Shard for ShareShard {
     type Record = Record;
     type Command = Command;
     type Response = Response;
-    type Timer = Infallible;
-    type Task = Infallible;
+    type Timer = !;
+    type Task = !;
     type Settings = ();
 
     fn needs_records(command: &Command) -> bool {
@@ -141,7 +140,7 @@ impl Shard for ShareShard {
         context.respond(ticket, response);
     }
 
-    fn on_timer(&mut self, _: &mut Context<'_>, timer: Infallible) {
+    fn on_timer(&mut self, _: &mut Context<'_>, timer: !) {
         match timer {}
     }
 

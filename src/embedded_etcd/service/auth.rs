@@ -1,7 +1,6 @@
 //! Auth: one user with a password, if the store has one. Only Authenticate is served: there is nothing to
 //! administer.
 
-use std::convert::Infallible;
 use std::sync::Arc;
 use std::task::{Context, Poll};
 
@@ -59,10 +58,10 @@ impl NamedService for AuthServer {
 
 impl HttpService<http::Request<Body>> for AuthServer {
     type Response = http::Response<Body>;
-    type Error = Infallible;
-    type Future = BoxFuture<Self::Response, Infallible>;
+    type Error = !;
+    type Future = BoxFuture<Self::Response, !>;
 
-    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), Infallible>> {
+    fn poll_ready(&mut self, _: &mut Context<'_>) -> Poll<Result<(), !>> {
         Poll::Ready(Ok(()))
     }
 

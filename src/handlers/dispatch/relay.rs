@@ -6,7 +6,7 @@ use ketcd_base::types::BrokerId;
 use ketcd_broker::relay;
 use ketcd_client::inter_broker::RawRequest;
 use ketcd_protocol::apis;
-use smallvec::smallvec;
+use smallvec::SmallVec;
 
 use super::access::{Access, Operation};
 use super::endpoint::RequestContext;
@@ -48,7 +48,7 @@ pub fn forward(context: RequestContext, to: BrokerId, api_key: i16, body: Bytes)
         let frame = context.broker.peers.forward(to, &request).await.ok_or(CloseReason::BrokenLink)?;
 
         let length = u32::try_from(frame.len()).map_err(|_| CloseReason::BrokenLink)?;
-        let chunks = smallvec![Bytes::copy_from_slice(&length.to_be_bytes()), frame];
+        let chunks = SmallVec::from([Bytes::copy_from_slice(&length.to_be_bytes()), frame]);
         Ok(Response { chunks, ..Response::default() })
     }))
 }

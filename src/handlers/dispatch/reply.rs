@@ -48,7 +48,7 @@ pub struct Connection {
 #[derive(Debug, Clone, Default)]
 pub struct Response {
     /// The pieces, in order. Together they are exactly one frame.
-    pub chunks: SmallVec<[Bytes; 2]>,
+    pub chunks: SmallVec<Bytes, 2>,
     /// The files of those pieces that may be sent with `sendfile`.
     pub files: FilesOfSlices,
     /// The bytes of fetched records that were read from the bucket.

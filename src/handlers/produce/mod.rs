@@ -77,12 +77,12 @@ impl RawApi for ProduceRequest {
 }
 
 /// The appends of one request. Most requests have one topic.
-type TopicAppends = SmallVec<[TopicAppend; 1]>;
+type TopicAppends = SmallVec<TopicAppend, 1>;
 
 struct TopicAppend {
     name: StrBytes,
     id: Uuid,
-    partitions: SmallVec<[PartitionAppend; 1]>,
+    partitions: SmallVec<PartitionAppend, 1>,
 }
 
 struct PartitionAppend {
@@ -435,7 +435,7 @@ impl TopicAppend {
     }
 
     /// The outcomes of the partitions, which are all ready.
-    fn outcomes(partitions: SmallVec<[PartitionAppend; 1]>) -> impl Iterator<Item = (i32, AppendOutcome)> {
+    fn outcomes(partitions: SmallVec<PartitionAppend, 1>) -> impl Iterator<Item = (i32, AppendOutcome)> {
         partitions.into_iter().filter_map(|partition| Some((partition.index, partition.outcome.ready()?)))
     }
 }

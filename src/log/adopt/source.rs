@@ -529,8 +529,8 @@ impl Reader<'_> {
     /// unknown.
     fn largest_timestamp(&self, base: i64) -> io::Result<Millis> {
         let bytes = self.volume.read(&SegmentFile::TimeIndex.path(self.directory, base))?.unwrap_or_default();
-        let last = bytes.chunks_exact(TIME_ENTRY_BYTES).next_back();
-        let timestamp = last.map(|mut entry| entry.get_i64()).filter(|timestamp| *timestamp > 0);
+        let last = bytes.as_chunks::<TIME_ENTRY_BYTES>().0.last();
+        let timestamp = last.map(|entry| entry.as_slice().get_i64()).filter(|timestamp| *timestamp > 0);
         Ok(timestamp.unwrap_or(Millis::MIN))
     }
 }

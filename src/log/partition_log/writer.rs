@@ -183,9 +183,9 @@ impl Writer {
         let position = u64::from(self.end.position);
         let size = head.len() + body.len();
         let written = if size <= COPY_BYTES_MAX {
-            let mut whole = SmallVec::<[u8; COPY_BYTES_MAX]>::new();
-            whole.extend_from_slice(head);
-            whole.extend_from_slice(body);
+            let mut whole = SmallVec::<u8, COPY_BYTES_MAX>::new();
+            whole.extend_from_slice_copy(head);
+            whole.extend_from_slice_copy(body);
             self.file.append_at(&whole, STORED_LAST.start, position)
         } else {
             self.write_large(log, head, body, position)

@@ -58,7 +58,7 @@ pub struct ProducerState {
     /// Offset of the last marker, -1 if none is known. Not in snapshots.
     last_marker: i64,
     /// A short-lived producer often has only one.
-    batches: SmallVec<[Batch; 1]>,
+    batches: SmallVec<Batch, 1>,
 }
 
 /// A batch, as kept for the detection of duplicates.

@@ -232,7 +232,7 @@ impl<T: Wire> Wire for Option<Vec<T>> {
 }
 
 /// An array that usually has one element, which needs no allocation.
-impl<T: Wire> Wire for SmallVec<[T; 1]> {
+impl<T: Wire> Wire for SmallVec<T, 1> {
     const KIND: Kind = T::KIND.array();
 
     #[inline]

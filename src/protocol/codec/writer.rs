@@ -2,12 +2,12 @@
 //! non-compact one.
 
 use bytes::{BufMut, Bytes, BytesMut};
-use smallvec::{SmallVec, smallvec};
+use smallvec::SmallVec;
 
 use super::header;
 
 /// Pieces of a message, in order.
-pub type Chunks = SmallVec<[Bytes; 2]>;
+pub type Chunks = SmallVec<Bytes, 2>;
 
 /// Writes a message of `version`.
 #[derive(Debug)]
@@ -17,7 +17,7 @@ pub struct Writer {
     /// Whether the version has compact lengths and tagged fields.
     pub flexible: bool,
     /// Records, which are not copied, and their positions in `buffer`.
-    records: SmallVec<[(usize, Bytes); 2]>,
+    records: SmallVec<(usize, Bytes), 2>,
 }
 
 impl Writer {
@@ -60,7 +60,7 @@ impl Writer {
     pub fn finish(self) -> Chunks {
         let mut written = self.buffer.freeze();
         if self.records.is_empty() {
-            return smallvec![written];
+            return SmallVec::from([written]);
         }
         let mut chunks = Chunks::new();
         let mut taken = 0;

@@ -30,7 +30,7 @@ message! {
         /// Its epoch, -1 for no session.
         pub session_epoch: i32 [7+] = -1,
         /// Partitions to fetch; in a session only those that changed.
-        pub topics: SmallVec<[FetchTopic; 1]>,
+        pub topics: SmallVec<FetchTopic, 1>,
         /// Partitions to remove from the session.
         pub forgotten_topics: Vec<ForgottenTopic> [7+],
         /// The consumer's rack.
@@ -50,7 +50,7 @@ message! {
     pub struct FetchTopic {
         pub name: StrBytes [0-12],
         pub id: Uuid [13+],
-        pub partitions: SmallVec<[FetchPartition; 1]>,
+        pub partitions: SmallVec<FetchPartition, 1>,
     }
 
     /// One partition of the request.

@@ -24,13 +24,13 @@ message! {
         pub acks: i16,
         /// How long the broker may wait for replicas, in milliseconds.
         pub timeout_ms: i32,
-        pub topics: SmallVec<[ProducedTopic; 1]>,
+        pub topics: SmallVec<ProducedTopic, 1>,
     }
 
     pub struct ProducedTopic {
         pub name: StrBytes [0-12],
         pub id: Uuid [13+],
-        pub partitions: SmallVec<[ProducedPartition; 1]>,
+        pub partitions: SmallVec<ProducedPartition, 1>,
     }
 
     /// One partition of the request.

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use rustls::crypto::{CryptoProvider, ring::default_provider};
+use rustls::crypto::CryptoProvider;
 use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{ClientConfig, ServerConfig, SupportedProtocolVersion};
 
@@ -64,7 +64,7 @@ fn verifier(keys: &TlsSettings, trust: &Store) -> Result<Arc<Verifier>, TlsError
 }
 
 fn provider(keys: &TlsSettings) -> Result<Arc<CryptoProvider>, TlsError> {
-    let mut provider = default_provider();
+    let mut provider = super::provider();
     if !keys.cipher_suites.is_empty() {
         provider.cipher_suites.retain(|suite| {
             let name = format!("{:?}", suite.suite()).replace("TLS13_", "TLS_");

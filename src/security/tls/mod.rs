@@ -121,3 +121,9 @@ impl TlsSettings {
 
 #[cfg(test)]
 mod tests;
+
+/// The cryptography of all TLS connections.
+#[expect(deprecated, reason = "ring lacks post-quantum algorithms, but the program needs no second library")]
+pub fn provider() -> rustls::crypto::CryptoProvider {
+    rustls::crypto::ring::default_provider()
+}

@@ -3,7 +3,6 @@
 use std::sync::Arc;
 
 use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::ring::default_provider;
 use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
 use rustls::pki_types::{CertificateDer, ServerName, SignatureVerificationAlgorithm, TrustAnchor, UnixTime};
 use rustls::server::ParsedCertificate;
@@ -50,7 +49,7 @@ impl Verifier {
                 .collect::<Result<_, _>>()
                 .map_err(|error| TlsError::malformed("a revocation list", error))?,
             certificates: [trusted.authorities, trusted.peers].concat(),
-            algorithms: default_provider().signature_verification_algorithms,
+            algorithms: super::provider().signature_verification_algorithms,
             checks_name: keys.checks_name,
             requires_certificate: keys.client_auth == ClientAuth::Required,
         })

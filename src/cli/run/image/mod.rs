@@ -11,7 +11,6 @@ mod quorum;
 #[cfg(test)]
 mod tests;
 
-use std::convert::Infallible;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -189,7 +188,7 @@ async fn until_quorum_works(quorum: &Quorum) -> Outcome {
     Ok(())
 }
 
-async fn report_waiting(quorum: &Quorum) -> Infallible {
+async fn report_waiting(quorum: &Quorum) -> ! {
     loop {
         tokio::time::sleep(REPORT_INTERVAL).await;
         message!("waiting for etcd at {}: {}", quorum.endpoints(), quorum.what_it_needs());

@@ -62,7 +62,7 @@ impl ReadAheadCredit {
 
     /// Returns the credit before the change, or `None` if `change` has refused.
     fn update(&self, change: impl FnMut(usize) -> Option<usize>) -> Option<usize> {
-        self.0.fetch_update(Ordering::Relaxed, Ordering::Relaxed, change).ok()
+        self.0.try_update(Ordering::Relaxed, Ordering::Relaxed, change).ok()
     }
 }
 

@@ -99,7 +99,7 @@ impl ReadCursor {
 pub struct Read {
     /// The batches, as slices of mapped segments. A slice keeps its segment mapped, and its bytes never
     /// change (rule S3).
-    pub chunks: SmallVec<[Bytes; 2]>,
+    pub chunks: SmallVec<Bytes, 2>,
     /// The segment files of the `chunks` that may be sent with `sendfile`.
     pub files: FilesOfSlices,
     /// The total size of `chunks`.

@@ -50,7 +50,7 @@ fn acknowledged_offsets_survive_a_kill_at_any_step_of_rolling_and_housekeeping()
         let faults = fixture.faults(0);
         faults.set_steps_left(Some(steps));
         let appended = (0..3).take_while(|_| append(&log, batch(NOW, &[&[0; 400]])).is_ok()).count();
-        let start = log.delete_records_before(at(3), "a test").wait_blocking().map_or(at(0), |start| start);
+        let start = log.delete_records_before(at(3), "a test").wait_blocking().unwrap_or(at(0));
         fixture.dirs().housekeep();
         let is_over = faults.steps_left() > 0;
         drop(log);

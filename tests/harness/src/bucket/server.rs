@@ -90,8 +90,8 @@ fn spawn(ports: &Ports, folder: &TempDir) -> Result<Process, String> {
 
 /// A client of the bucket that repeats no call.
 pub fn client(endpoint: &str) -> AmazonS3 {
-    // The client needs a provider also without TLS. An error means that there is one.
-    rustls::crypto::ring::default_provider().install_default().ok();
+    // The client needs a provider also without TLS.
+    ketcd::security::http::install_crypto_provider();
     AmazonS3Builder::new()
         .with_client_options(
             ClientOptions::new()

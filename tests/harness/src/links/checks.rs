@@ -2,7 +2,6 @@
 //! still has its figures.
 
 use std::collections::BTreeMap;
-use std::convert::Infallible;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -60,7 +59,7 @@ impl Checks {
     }
 
     /// Notes the first change of a leader or an ISR, if the fault must not cause any.
-    pub async fn watch_partitions(&self, before: &BTreeMap<String, PartitionView>) -> Infallible {
+    pub async fn watch_partitions(&self, before: &BTreeMap<String, PartitionView>) -> ! {
         while self.cell.is_harmless() {
             pause(INTERVAL).await;
             let now = self.partitions().await;

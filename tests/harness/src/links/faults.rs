@@ -1,6 +1,5 @@
 //! Injects the fault of a cell.
 
-use std::convert::Infallible;
 use std::time::Duration;
 
 use super::cells::{Cell, ETCD, Fault};
@@ -31,14 +30,14 @@ pub(super) async fn fill_topic_to_move(cluster: &Cluster, duration: Duration) {
 }
 
 /// Starts the fault and keeps it up. To end it, drop the future and heal the network.
-pub(super) async fn inject(cluster: &mut Cluster, cell: Cell) -> Infallible {
+pub(super) async fn inject(cluster: &mut Cluster, cell: Cell) -> ! {
     let network = cluster.network.as_mut().expect("a cluster with a network");
     let links = cell.place.links().into_iter();
     match cell.fault {
         Fault::Cut => cut(network, cell),
         Fault::Outbound => links.for_each(|(from, to)| network.cut(from, to)),
         Fault::Inbound => links.for_each(|(from, to)| network.cut(to, from)),
-        Fault::Flapping => return flap(network, cell).await,
+        Fault::Flapping => flap(network, cell).await,
         Fault::Mtu => shape(network, cell, Shape::Mtu(SMALL_MTU)),
         Fault::Proxy => network.stall_proxies(),
         Fault::Slow => slow_down(network, cell),
@@ -48,7 +47,7 @@ pub(super) async fn inject(cluster: &mut Cluster, cell: Cell) -> Infallible {
             shape(network, cell, Shape::BytesPerSecond(FULL_BYTES_PER_SECOND));
             cluster.brokers[&1].run(&["topic", "reassign", MOVED, "0=1,2,3"]).ok();
         }
-        Fault::Busy => return keep_busy().await,
+        Fault::Busy => keep_busy().await,
     }
     std::future::pending().await
 }
@@ -69,7 +68,7 @@ fn slow_down(network: &mut Network, cell: Cell) {
     }
 }
 
-async fn flap(network: &mut Network, cell: Cell) -> Infallible {
+async fn flap(network: &mut Network, cell: Cell) -> ! {
     loop {
         cut(network, cell);
         pause(FLAP_DOWN).await;
@@ -78,7 +77,7 @@ async fn flap(network: &mut Network, cell: Cell) -> Infallible {
     }
 }
 
-async fn keep_busy() -> Infallible {
+async fn keep_busy() -> ! {
     let cores = std::thread::available_parallelism().map_or(1, usize::from);
     let busy_loop = |_| Process::new("a busy loop", "sh", &["-c", "while :; do :; done"]);
     let mut loops: Vec<_> = (0..BUSY_LOOPS_PER_CORE * cores).map(busy_loop).collect();

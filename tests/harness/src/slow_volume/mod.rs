@@ -91,7 +91,7 @@ fn replace_with_locked(path: &Path, text: &str) -> File {
 
 fn compile(library: &Path) {
     let status = command("cc")
-        .args(["-shared", "-fPIC", "-pthread", "-Wall", "-o"])
+        .args(["-std=gnu23", "-shared", "-fPIC", "-pthread", "-Wall", "-o"])
         .arg(library)
         .arg(format!("-DSYNC_MICROS={}", SYNC_TIME.as_micros()))
         .arg(format!("-DBYTES_PER_SECOND={BYTES_PER_SECOND}"))

@@ -1,6 +1,6 @@
 module ketcd.invalid/render
 
-go 1.25.0
+go 1.27.0
 
 require (
 	github.com/prometheus-operator/prometheus-operator/pkg/apis/monitoring v0.85.0
