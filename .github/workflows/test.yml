@@ -35,6 +35,12 @@ jobs:
       - uses: actions/setup-node@v4
         with:
           node-version: 26
+      - uses: actions/setup-java@v4
+        with:
+          distribution: temurin
+          java-version: 25
+      # It reads the version in .python-version.
+      - uses: actions/setup-python@v5
       # The set-up takes MinIO, cargo-deny, actionlint and ShellCheck from conda-forge.
       - uses: mamba-org/setup-micromamba@v2
         with:
@@ -45,7 +51,7 @@ jobs:
         run: |
           rustup component add clippy rustfmt
           . tests/setup/lib.sh
-          apt_install default-jdk-headless maven python3-venv iproute2 e2fsprogs jq openssl procps
+          apt_install maven iproute2 e2fsprogs jq openssl procps
       # A container sees only the loop devices that existed when it started.
       - name: Create loop devices
         run: for n in $(seq 0 63); do [ -e "/dev/loop$n" ] || mknod "/dev/loop$n" b 7 "$n"; done

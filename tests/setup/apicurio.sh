@@ -4,6 +4,8 @@
 . "$(dirname "$0")/lib.sh"
 need_or_leave apicurio javac "JDK"
 need_or_leave apicurio mvn "Maven"
+"$repository/tests/setup/java-17.sh"
+export JAVA_HOME=$peers/java-17/jdk PATH=$peers/java-17/jdk/bin:$peers/java-17/maven/bin:$PATH
 take_turns apicurio
 from=$repository/tests/system/clients/apicurio
 hash=$(inputs_hash "$0" "$from"/*)

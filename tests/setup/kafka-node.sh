@@ -13,7 +13,7 @@ while [ $# -gt 0 ]; do
     case $1 in
         --port) port=$2; shift 2 ;;
         --data) data=$2; shift 2 ;;
-        --kafka) peer=kafka-$2; shift 2 ;;
+        --kafka) peer=kafka-$2 PATH=$peers/java-17/jdk/bin:$PATH; shift 2 ;;
         --node) node=$2; shift 2 ;;
         --controller) controller=$2; shift 2 ;;
         --heap) heap=$2; shift 2 ;;

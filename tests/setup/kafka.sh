@@ -5,6 +5,7 @@
 . "$(dirname "$0")/lib.sh"
 need_or_leave kafka javac "JDK"
 need_or_leave kafka mvn "Maven"
+"$repository/tests/setup/java-17.sh"
 take_turns kafka
 from=$repository/tests/system/clients/kafka
 
@@ -29,7 +30,8 @@ classes_of_a_broker() {
     while kill -0 $broker 2>/dev/null && ! grep -q ready "$work/printed"; do sleep 0.1; done
     kill $broker 2>/dev/null || true
     wait $broker || true
-    awk '!seen[$0]++' "$work"/*.classes
+    # Each process numbers its classes, and the lists of several processes can be joined only without these numbers.
+    sed 's/ id: [0-9]*$//' "$work"/*.classes | awk '!/ id: / && !seen[$0]++'
 }
 
 # A class data archive halves the processor time of a start. Java runs without it too.

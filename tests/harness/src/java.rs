@@ -65,6 +65,12 @@ impl Java {
     }
 }
 
+/// The program `java` for a peer. `java-17.sh` says why some do not run on the present Java.
+pub fn java_for(peer: &str) -> PathBuf {
+    let is_old = matches!(peer, "kafka-2.8" | "kafka-3.3" | "kafka-3.9" | "apicurio");
+    if is_old { peers().join("java-17/jdk/bin/java") } else { "java".into() }
+}
+
 impl Broker {
     /// Starts Apache Kafka for a test, with more arguments and with data of its own, and waits until it
     /// serves.

@@ -59,7 +59,7 @@ pub use bucket::Bucket;
 pub use cluster::Cluster;
 pub use control_group::ControlGroup;
 pub use etcd::Etcd;
-pub use java::Java;
+pub use java::{Java, java_for};
 pub use process::{Process, copy_directory};
 pub use support::*;
 pub use weight::{Permit, Weight};

@@ -181,7 +181,7 @@ fn java(peer: &str, options: &[&str], words: &[&str]) -> Process {
     let quick_start = format!("@{}", repository("tests/setup/java.options").display());
     let class_path = format!("--class-path={}/{peer}/lib/*", peers().display());
     let common = [&quick_start, &class_path, "-Dlog4j2.level=INFO", "-Dzookeeper.jmx.log4j.disable=true"];
-    Process::new(words[0], "java", &[&common, options, words].concat())
+    Process::new(words[0], crate::java_for(peer), &[&common, options, words].concat())
 }
 
 pub struct KafkaBroker {

@@ -37,7 +37,7 @@ fn start_registry() -> (Process, String) {
     let options = format!("@{}", repository("tests/setup/java.options").display());
     let jar = peers().join("apicurio/quarkus-run.jar").display().to_string();
     let arguments = [&options, "-Dquarkus.http.host=127.0.0.1", "-Dquarkus.http.port=0", "-jar", &jar];
-    let mut process = Process::new("the registry", "java", &arguments);
+    let mut process = Process::new("the registry", harness::java_for("apicurio"), &arguments);
     process.spawn();
     let line = process.wait_for_line(0, LISTENING);
     let url = format!("{}/apis/ccompat/v6", line.split_once(LISTENING).unwrap().1.trim());

@@ -16,7 +16,7 @@ use world::{CLIENTS, MACHINES_MAX, RELAY_PORT, SILENT_PORT, World};
 
 use super::address;
 use crate::history::LinkFault;
-use crate::journal::{now, pause};
+use crate::journal::{note, now, pause};
 
 /// The machine that sends, and the one that receives.
 type Direction = (usize, usize);
@@ -125,6 +125,11 @@ impl Relay {
                     if let Some(reset) = from.as_ref().take_error()?.filter(|_| fault == Fault::Lost) {
                         return Err(reset);
                     }
+                    let (sender, receiver) = direction;
+                    note(format_args!(
+                        "{} bytes from machine {sender} reach machine {receiver} late",
+                        bytes.len()
+                    ));
                 }
             }
             if read? == 0 {

@@ -47,7 +47,7 @@ fn start(kafka: &str, variables: &str) -> Option<Container> {
         skip(&format!("{kafka} is not installed: run `make peers`"));
         return None;
     }
-    let java = java_home().expect("Kafka was installed with Java");
+    let java = java_home(kafka).expect("Kafka was installed with Java");
     let options = repository("tests/setup/java.options");
 
     // Debian's Java has its settings in /etc.
@@ -74,9 +74,10 @@ fn define_functions(container: &mut Container) {
     container.ok(&std::fs::read_to_string("tests/system/deploy/adoption/services.sh").unwrap());
 }
 
-fn java_home() -> Option<PathBuf> {
+fn java_home(peer: &str) -> Option<PathBuf> {
     let path = std::env::var_os("PATH")?;
-    let java = std::env::split_paths(&path).find_map(|folder| folder.join("java").canonicalize().ok())?;
+    let java = std::env::split_paths(&path)
+        .find_map(|folder| folder.join(harness::java_for(peer)).canonicalize().ok())?;
     java.ancestors().nth(2).map(Path::to_owned)
 }
 
