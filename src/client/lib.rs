@@ -66,6 +66,9 @@ pub const WEB_UI_CLIENT_ID: &str = "ketcd-web-ui";
 /// The name with which this client introduces itself.
 pub const SOFTWARE_NAME: &str = "ketcd";
 
+/// The last version of OffsetCommit and OffsetFetch that has the names of topics, and not their ids.
+pub const OFFSETS_BY_NAME: i16 = 9;
+
 /// Kafka's error code for an unsupported version.
 const UNSUPPORTED_VERSION: i16 = 35;
 

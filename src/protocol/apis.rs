@@ -2,10 +2,8 @@
 //! fields of their requests.
 //!
 //! Everything is from the message definitions of Apache Kafka 4.4.0 (`tests/fixtures/requests.py` prints the
-//! entry of an API). Each API ends at the last version that the crate `kafka-protocol` 0.18 has, or at
-//! Kafka's last version if the request is a [`super::codec::message`]. Tests compare the table with requests
-//! that Kafka wrote (`protocol/tests/golden.rs`), and with the crate (`tests/request_guard`): each version of
-//! each request is encoded to the same bytes.
+//! entry of an API). Tests compare the table with requests that Kafka wrote (`protocol/tests/golden.rs`), and
+//! with the crate (`tests/request_guard`): each version of each request is encoded to the same bytes.
 //!
 //! `handlers/` defines which APIs are served. The crate knows the fields only as code, and the guard needs
 //! them as data.

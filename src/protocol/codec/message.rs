@@ -1,7 +1,7 @@
 //! Messages that are read and written without the crate `kafka-protocol`. Produce and Fetch are among them
-//! because the crate would copy records and allocate a map for each struct. The others are messages whose
-//! last version the crate lacks, and messages that it lacks entirely: the records of groups, and what
-//! consumers exchange through their group.
+//! because the crate would copy records and allocate a map for each struct. The others are messages that the
+//! coordinators handle as plain types, messages with fields of ketcd's own, and messages that the crate
+//! lacks: the records of groups, and what consumers exchange through their group.
 //!
 //! [`message`] declares the fields of a message once, in the order of Kafka's definition. The struct, its
 //! decoder, its encoder and its description for the guard follow from that:

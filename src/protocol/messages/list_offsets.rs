@@ -1,4 +1,4 @@
-//! ListOffsets, v1-11. The crate `kafka-protocol` does not have v11.
+//! ListOffsets, v1-11.
 
 use kafka_protocol::protocol::StrBytes;
 

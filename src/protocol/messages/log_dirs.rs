@@ -1,4 +1,4 @@
-//! DescribeLogDirs, v1-5. The crate `kafka-protocol` does not have v5.
+//! DescribeLogDirs, v1-5.
 
 use kafka_protocol::protocol::StrBytes;
 

@@ -1,6 +1,6 @@
 //! The requests for committed offsets: OffsetCommit v2-10, OffsetFetch v1-10 and OffsetDelete v0 (KIP-496).
-//! The group coordinator handles them as they are declared here, OffsetFetch group by group. The crate
-//! `kafka-protocol` does not have v10, which contains topic ids instead of names.
+//! The group coordinator handles them as they are declared here, OffsetFetch group by group. From v10 on,
+//! they contain topic ids instead of names.
 
 use std::sync::Arc;
 

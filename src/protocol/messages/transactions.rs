@@ -1,6 +1,6 @@
 //! The requests of transactions: InitProducerId v0-5, AddPartitionsToTxn v0-5, AddOffsetsToTxn v0-4, EndTxn
-//! v0-5, WriteTxnMarkers v1-2, TxnOffsetCommit v0-5 and DescribeTransactions v0. The crate `kafka-protocol`
-//! does not have v2 of WriteTxnMarkers, which contains the transaction version (KIP-1228).
+//! v0-5, WriteTxnMarkers v1-2, TxnOffsetCommit v0-5 and DescribeTransactions v0. From v2 on, WriteTxnMarkers
+//! contains the transaction version (KIP-1228).
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
