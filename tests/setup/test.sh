@@ -43,7 +43,7 @@ build() {
     [[ ! $wanted =~ \ (long|fuzz)\  ]] || targets+=(--test fuzz)
     [ -z "${KETCD_TEST_FEATURES:-}" ] || targets+=(--features "$KETCD_TEST_FEATURES")
     "${CARGO:-cargo}" test --locked --no-run --message-format json-render-diagnostics "${targets[@]}" |
-        sed -n 's/.*"executable":"\([^"]*\/deps\/[^"]*\)".*/\1/p'
+        sed -n 's/.*"executable":"\([^"]*\/out\/[^"\/]*\)".*/\1/p'
 }
 
 # choose PROGRAM: adds the wanted tests of a program to the file SET.tests, whose first line is the program.

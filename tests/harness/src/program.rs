@@ -15,7 +15,8 @@ const COMMAND_TIMEOUT: Duration = TIMEOUT.saturating_mul(5);
 /// The program that cargo has built beside this test or benchmark.
 pub fn path() -> PathBuf {
     let test = std::env::current_exe().expect("the path of the test program");
-    test.parent().and_then(|deps| deps.parent()).expect("a folder of cargo").join("ketcd")
+    let builds = test.ancestors().find(|folder| folder.ends_with("build")).expect("a folder of cargo");
+    builds.with_file_name("ketcd")
 }
 
 /// `ketcd` without colours, and with lines of the same width in every terminal. It waits long for brokers: a

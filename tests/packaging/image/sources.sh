@@ -20,7 +20,7 @@ crates() {
 # read_by KIND NAME FIRST: prints the files of the latest build of a crate. `cargo test` does not write the list for the whole program, ketcd.d.
 read_by() {
     local list latest=''
-    for list in "$built"/{deps,build/*}/"$2"-*.d; do
+    for list in "$built"/build/*/*/out/"$2"{,-*}.d; do
         grep -qsxF "$3:" "$list" || continue
         # Unit tests have the name of their crate, and read more files.
         case $1 in

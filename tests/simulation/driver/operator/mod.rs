@@ -74,6 +74,9 @@ pub async fn play(history: &History, log_level: String) -> io::Result<()> {
     operator.settle().await;
     operator.configure_groups().await;
     for step in &history.steps {
+        if matches!(step, Step::Accident(_)) && operator.accident.borrow().is_some() {
+            operator.take(&Step::Heal).await?;
+        }
         operator.take(step).await?;
     }
     if history.steps.last() != Some(&Step::Heal) {
@@ -92,9 +95,6 @@ impl Operator {
             Step::Burst(batches) => self.clients.burst(*batches),
             Step::Snapshot(machine) => Disk(*machine).take_snapshot()?,
             Step::Accident(accident) => {
-                if self.accident.borrow().is_some() {
-                    self.heal().await?;
-                }
                 self.accident.replace(Some(accident.clone()));
                 self.cause(accident).await?;
             }

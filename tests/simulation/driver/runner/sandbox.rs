@@ -5,6 +5,7 @@ use std::io::{self, Write as _};
 use std::os::unix::fs::symlink;
 use std::path::{Path, PathBuf};
 use std::process::{Command, Stdio};
+use std::sync::OnceLock;
 use std::time::Duration;
 
 use world::{CLIENTS, ROOT, kernel};
@@ -84,7 +85,8 @@ impl Sandbox {
         let mut command = Command::new(DRIVER);
         command.args(["drive", "--log-level", &self.log_level]).stderr(process::log("history"));
         let driver = Process::start(CLIENTS, &mut command).id();
-        let watchdog = std::thread::spawn(kill_all_if_stuck);
+        let stuck_machine = &*Box::leak(Box::new(OnceLock::new()));
+        std::thread::spawn(|| kill_all_if_stuck(stuck_machine));
         world::pass_turn();
 
         let status = bury_until_end_of(driver);
@@ -97,7 +99,10 @@ impl Sandbox {
         }
         let log = fs::read_to_string(format!("{LOGS}/history.log"))?;
         let last: Vec<&str> = log.lines().rev().take(3).collect();
-        let stuck = if watchdog.is_finished() { "a turn has not ended" } else { "the driver has failed" };
+        let stuck = match stuck_machine.get() {
+            Some(machine) => format!("a turn on machine {machine} has not ended"),
+            None => "the driver has failed".to_owned(),
+        };
         Err(io::Error::other(format!("{stuck}, after: {}", Vec::from_iter(last.into_iter().rev()).join(" "))))
     }
 
@@ -143,11 +148,13 @@ fn bury_until_end_of(driver: libc::pid_t) -> i32 {
     }
 }
 
-fn kill_all_if_stuck() {
+/// The watchdog. It leaves the number of the machine that had the turn in `machine`.
+fn kill_all_if_stuck(machine: &OnceLock<usize>) {
     let mut turns = 0;
     loop {
         kernel::sleep(TURN_MAX);
         if std::mem::replace(&mut turns, world::turns()) == turns {
+            machine.get_or_init(|| world::with(|world| world.running_machine()));
             // SAFETY: the call takes no pointer. It reaches only the other processes of this namespace.
             unsafe { libc::kill(-1, libc::SIGKILL) };
             return;
