@@ -29,7 +29,8 @@ pub(crate) fn compress(data: &[u8]) -> Vec<u8> {
     // The settings of the Java client: blocks of 64 KiB, independent, no checksums, no content size.
     let info = FrameInfo::new().block_size(BlockSize::Max64KB).block_mode(BlockMode::Independent);
     let mut encoder = FrameEncoder::with_frame_info(info, Vec::with_capacity(data.len() / 2));
-    encoder.write_all(data).expect("memory takes every write");
+    // Without the flush, the crate adds the content size to a frame of one block.
+    encoder.write_all(data).and_then(|()| encoder.flush()).expect("memory takes every write");
     encoder.finish().expect("memory takes every write")
 }
 

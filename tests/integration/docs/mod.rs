@@ -32,7 +32,8 @@ fn most_commands_run() {
 }
 
 fn usage_error(command: &str) -> Option<String> {
-    let words = command.split_whitespace().skip(1);
+    // What follows `--` is another program.
+    let words = command.split_whitespace().skip(1).take_while(|word| *word != "--");
     let done = program::command().args(words).arg("--help").output().unwrap();
     if done.status.success() { None } else { Some(String::from_utf8_lossy(&done.stderr).into_owned()) }
 }
