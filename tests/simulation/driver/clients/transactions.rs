@@ -53,7 +53,7 @@ impl Transactions {
     async fn work(&mut self, seconds: u64) -> Result<(), Failure> {
         let clients = self.connections.clients;
         self.init().await?;
-        for _ in 0..clients.random(|random| random.pick(&[1, 1, 3, 30])) {
+        for _ in 0..clients.random(|random| random.pick(&[1, 1, 1, 2, 30])) {
             clients.await_cue(200).await;
             let mut topics = clients.live_topics();
             topics.retain(|topic| clients.topic(*topic).is_some_and(|state| state.settings.has_transactions));
@@ -83,14 +83,18 @@ impl Transactions {
         let clients = self.connections.clients;
         let transaction = clients.ledger.borrow_mut().begin_transaction();
         let mut added = Vec::new();
-        while added.is_empty() || (now() < until && clients.pace.get() == Pace::Usual) {
+        for _ in 0..clients.random(|random| random.between(1, 4)) {
             let topic = clients.random(|random| random.pick(topics));
             if !added.contains(&topic) {
                 self.add_partition(topic).await?;
                 added.push(topic);
             }
             self.write(topic, transaction).await?;
-            clients.think(400).await;
+            clients.think(50).await;
+        }
+        // An accident that begins meanwhile meets the end of the transaction, and not only its writes.
+        while now() < until && clients.pace.get() == Pace::Usual {
+            pause(200).await;
         }
 
         let has_offset = clients.random(|random| random.chance(50));

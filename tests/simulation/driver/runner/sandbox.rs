@@ -107,7 +107,7 @@ impl Sandbox {
     }
 
     fn program(&self) -> io::Result<PathBuf> {
-        self.program.clone().map_or_else(|| beside("ketcd"), fs::canonicalize)
+        self.program.as_deref().map_or_else(|| beside("ketcd"), existing)
     }
 
     fn prepare(&self) -> io::Result<()> {
@@ -132,8 +132,11 @@ impl Sandbox {
 
 /// A file in the folder of this program.
 fn beside(name: &str) -> io::Result<PathBuf> {
-    let path = std::env::current_exe()?.with_file_name(name);
-    fs::canonicalize(&path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
+    existing(&std::env::current_exe()?.with_file_name(name))
+}
+
+fn existing(path: &Path) -> io::Result<PathBuf> {
+    fs::canonicalize(path).map_err(|error| io::Error::other(format!("{}: {error}", path.display())))
 }
 
 /// Returns the status of the driver, or of the first process that the watchdog has killed.
