@@ -7,7 +7,7 @@ use ketcd_base::sys::files::small_file::{create_directory_of, replace_secret};
 use ketcd_config::{Entry, LoadOptions, inspect};
 use ketcd_security::kept_password;
 use ketcd_security::sasl::listener::SecurityProtocol;
-use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair};
+use rcgen::{BasicConstraints, CertificateParams, DnType, IsCa, Issuer, KeyPair, KeyUsagePurpose};
 
 use crate::prelude::*;
 
@@ -101,6 +101,8 @@ impl DevSecurity {
         let key = KeyPair::generate().map_err(text)?;
         let mut params = CertificateParams::default();
         params.is_ca = IsCa::Ca(BasicConstraints::Unconstrained);
+        // Python refuses a CA without this extension, and a certificate that does not name the CA's key.
+        params.key_usages = vec![KeyUsagePurpose::KeyCertSign];
         params.distinguished_name.push(DnType::CommonName, "ketcd dev");
         let authority = params.self_signed(&key).map_err(text)?.pem();
         let issuer = Issuer::new(params, key);
@@ -109,6 +111,7 @@ impl DevSecurity {
         let mut params =
             CertificateParams::new([&names[..], &[sys::host::host_name()]].concat()).map_err(text)?;
         params.distinguished_name.push(DnType::CommonName, "broker");
+        params.use_authority_key_identifier_extension = true;
         let certificate = params.signed_by(&key, &issuer).map_err(text)?.pem();
         let write = |name: &str, text: &str| {
             replace_secret(&self.file(name), text.as_bytes()).map_err(|error| error.to_string())

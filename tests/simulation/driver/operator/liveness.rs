@@ -75,8 +75,12 @@ impl Operator {
     }
 
     fn owes(&self, need: Need) -> bool {
-        let mut transactional =
-            self.clients.live_topics().into_iter().filter(|topic| self.settings(*topic).has_transactions);
+        // A transaction knows its topics by name, so its marker may go to a later topic of that name.
+        let topics = self.clients.topics.borrow();
+        let needs_markers = |topic: &Topic| {
+            topics.iter().any(|(other, state)| other.has_name_of(*topic) && state.settings.has_transactions)
+        };
+        let mut transactional = self.clients.live_topics().into_iter().filter(needs_markers);
         self.owes_administration()
             && match need {
                 Need::InternalTopics => true,
