@@ -415,6 +415,9 @@ fn transfer(at: PartitionRef<'_>, transfer: LeaderTransfer<'_>) -> Option<Partit
     let (_, state) = at.found()?;
     let (leader, unchanged) = members::registered(image.brokers.get(&to)?);
     let min_isr = members::min_isr_of(min_insync_replicas, state);
+    // The new leader may have died without anybody knowing yet, so it must not become the only replica that
+    // can be elected. If it lives, it removes the old leader from the ISR.
+    let leaving = leaving.filter(|_| state.isr.len() > 2 || min_isr > 1);
 
     let remains = |entry: &&ReplicaEntry| {
         Some(entry.id) != leaving

@@ -455,6 +455,17 @@ fn only_a_leader_that_stops_hands_over_to_a_broker_that_recovers_logs() {
 }
 
 #[test]
+fn leader_that_stops_leaves_the_isr_unless_only_its_successor_could_then_be_elected() {
+    let members_after = |replicas, min_insync_replicas| {
+        let change = World::new(replicas).hand_over(2, Some(1), min_insync_replicas).unwrap();
+        (ids(&change.value.value.isr), ids(&change.value.value.elr))
+    };
+    assert_eq!(members_after(&[1, 2, 3], 1), (vec![2, 3], vec![]));
+    assert_eq!(members_after(&[1, 2], 2), (vec![2], vec![1]));
+    assert_eq!(members_after(&[1, 2], 1), (vec![1, 2], vec![]));
+}
+
+#[test]
 fn election_without_a_leader_does_not_wait_for_the_end_of_a_recovery() {
     let mut world = without_leader(|_| ());
     world.recovers(2);
