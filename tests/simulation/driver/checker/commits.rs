@@ -12,11 +12,18 @@ pub struct Commits {
     /// A request that was not confirmed may take effect at any time, because no broker can tell that it is
     /// late.
     unconfirmed: BTreeSet<i64>,
+    /// A request that got an error may have been stored, but not after a later one.
+    refused: BTreeSet<i64>,
 }
 
 impl Commits {
     pub fn acknowledge(&mut self, offset: i64) {
         self.acknowledged = Some(offset);
+        self.refused.clear();
+    }
+
+    pub fn refuse(&mut self, offset: i64) {
+        self.refused.insert(offset);
     }
 
     pub fn leave_unconfirmed(&mut self, offset: i64) {
@@ -33,12 +40,13 @@ impl Commits {
         self.acknowledged
     }
 
-    /// Checks an offset that the coordinator has returned.
-    pub fn fetched(&self, whose: &str, offset: i64) -> Checked {
-        match self.acknowledged {
-            Some(committed) if offset != committed && !self.unconfirmed.contains(&offset) => {
-                Err(Rule::WrongCommittedOffset
-                    .broken(format!("{whose} is {offset} after a commit of {committed}")))
+    /// Checks an offset that the coordinator has returned. If the topic `is_new`, the group has no offset
+    /// before its first commit.
+    pub fn fetched(&self, whose: &str, offset: i64, is_new: bool) -> Checked {
+        let is_possible = self.unconfirmed.contains(&offset) || self.refused.contains(&offset);
+        match self.acknowledged.or(is_new.then_some(-1)) {
+            Some(expected) if offset != expected && !is_possible => {
+                Err(Rule::WrongCommittedOffset.broken(format!("{whose} is {offset} instead of {expected}")))
             }
             _ => Ok(()),
         }

@@ -2,8 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use std::time::Duration;
+
 use super::{Checked, Rule};
 use crate::history::Topic;
+
+/// The `delete.retention.ms` of compacted topics.
+pub const TOMBSTONE_RETENTION: Duration = Duration::from_secs(20);
 
 /// The number of a record, which it carries in a header.
 pub type RecordId = usize;
@@ -25,6 +30,7 @@ pub struct Content {
     pub key: usize,
     pub is_tombstone: bool,
     pub transaction: Option<TransactionId>,
+    pub created_at: Duration,
 }
 
 #[derive(Debug)]
@@ -79,6 +85,8 @@ pub struct Read {
     pub is_read_committed: bool,
     /// The result of [`Ledger::trimmed`] before the request was sent.
     pub trimmed_before: i64,
+    /// When the response has arrived.
+    pub at: Duration,
 }
 
 impl Ledger {
@@ -204,12 +212,19 @@ impl Ledger {
         let log = &self.logs[&topic];
         let latest: BTreeMap<usize, i64> =
             records.iter().map(|(offset, id)| (self.records[*id].content.key, *offset)).collect();
-        for (&offset, &id) in log.known.range(..end).filter(|_| log.exposure.is_none()) {
-            let Content { key, is_tombstone, transaction } = self.records[id].content;
-            let deletes = is_tombstone && self.is_committed(transaction) == Some(true);
-            if let Some(value) = latest.get(&key).filter(|value| deletes && **value < offset) {
-                let text = format!("{topic} has the value at {value} without its tombstone at {offset}");
-                return Err(Rule::DeletedKeyReturned.broken(text));
+        for (&offset, &id) in log.known.range(..end).filter(|_| log.is_compacted && log.exposure.is_none()) {
+            let Content { key, is_tombstone, transaction, .. } = self.records[id].content;
+            if offset < log.trim_requested || self.is_committed(transaction) != Some(true) {
+                continue;
+            }
+            match latest.get(&key) {
+                Some(value) if *value >= offset => {}
+                Some(value) if is_tombstone => {
+                    let text = format!("{topic} has the value at {value} without its tombstone at {offset}");
+                    return Err(Rule::DeletedKeyReturned.broken(text));
+                }
+                _ if is_tombstone || self.may_be_replaced(id, offset, |later| later.is_tombstone) => {}
+                _ => return Err(Rule::LostRecord.broken(format!("{topic} lacks the key of offset {offset}"))),
             }
         }
         Ok(())
@@ -261,9 +276,11 @@ impl Ledger {
 
     /// Checks that there is a reason why a reader has not got a known record.
     fn miss(&mut self, topic: Topic, offset: i64, id: RecordId, read: &Read) -> Checked {
-        let Content { transaction, is_tombstone, .. } = self.records[id].content;
+        let Content { transaction, is_tombstone, created_at, .. } = self.records[id].content;
         let log = &self.logs[&topic];
-        let may_be_compacted = log.is_compacted && (is_tombstone || self.may_be_replaced(id, offset));
+        let may_have_expired = is_tombstone && read.at >= created_at + TOMBSTONE_RETENTION;
+        let may_be_compacted =
+            log.is_compacted && (may_have_expired || self.may_be_replaced(id, offset, |_| true));
         let is_explained = offset < log.trim_requested || may_be_compacted;
         let may_hide_aborted = read.is_read_committed || log.is_compacted;
 
@@ -285,11 +302,13 @@ impl Ledger {
         }
     }
 
-    /// Whether a later record with the same key may have been committed.
-    fn may_be_replaced(&self, id: RecordId, offset: i64) -> bool {
+    /// Whether a later record with the same key may have been committed, of those that `counts` chooses.
+    fn may_be_replaced(&self, id: RecordId, offset: i64, counts: fn(&Content) -> bool) -> bool {
         let Record { topic, content, .. } = &self.records[id];
         let others = self.logs[topic].by_key[&content.key].iter().map(|other| &self.records[*other]);
         let mut later = others.filter(|other| other.offset.is_none_or(|other| other > offset));
-        later.any(|other| self.is_committed(other.content.transaction) != Some(false))
+        later.any(|other| {
+            counts(&other.content) && self.is_committed(other.content.transaction) != Some(false)
+        })
     }
 }

@@ -11,7 +11,7 @@ mod tests;
 use std::fmt;
 
 pub use commits::{Commits, Deliveries};
-pub use ledger::{Content, Ledger, Read, RecordId, TransactionId};
+pub use ledger::{Content, Ledger, Read, RecordId, TOMBSTONE_RETENTION, TransactionId};
 use serde::{Deserialize, Serialize};
 
 /// The ways in which a history fails.
@@ -49,7 +49,7 @@ pub enum Rule {
     Unavailable,
     /// A command has failed for a minute although the cluster could serve it.
     CommandFails,
-    /// An internal topic has fewer than three replicas.
+    /// A topic lacks replicas that it should have.
     TooFewReplicas,
     /// Health is good while clients fail.
     HealthHidesFailure,

@@ -115,6 +115,22 @@ fn tombstone_goes_only_with_its_value() {
 }
 
 #[test]
+fn tombstone_stays_for_its_retention() {
+    let reads_at = |at| {
+        let tombstone = Content { is_tombstone: true, ..value(0) };
+        broken(ledger(true, &[tombstone]).read(TOPIC, &Read { at, ..read(&[]) }))
+    };
+    assert_eq!([TOMBSTONE_RETENTION / 2, TOMBSTONE_RETENTION].map(reads_at), [Some(Rule::LostRecord), None]);
+}
+
+#[test]
+fn record_that_was_never_seen_replaces_no_value_in_the_end() {
+    let mut ledger = ledger(true, &[value(0)]);
+    ledger.send(TOPIC, value(0));
+    assert_eq!(broken(ledger.read_whole(TOPIC, &read(&[]).records, 10)), Some(Rule::LostRecord));
+}
+
+#[test]
 fn only_copy_may_lose_records_until_its_repair_but_keeps_the_committed_offsets() {
     let exposed = || {
         let mut ledger = ledger(false, &[value(0); 3]);
@@ -136,10 +152,11 @@ fn only_copy_may_lose_records_until_its_repair_but_keeps_the_committed_offsets()
 #[test]
 fn committed_offset_is_the_confirmed_one_or_an_unconfirmed_one() {
     let mut commits = Commits::default();
-    commits.acknowledge(3);
+    assert_eq!(broken(commits.fetched("the offset", 3, true)), Some(Rule::WrongCommittedOffset));
+    commits.refuse(3);
     commits.leave_unconfirmed(5);
     commits.acknowledge(8);
-    let fetched = [3, 5, 8].map(|offset| broken(commits.fetched("the offset", offset)));
+    let fetched = [3, 5, 8].map(|offset| broken(commits.fetched("the offset", offset, true)));
     assert_eq!(fetched, [Some(Rule::WrongCommittedOffset), None, None]);
 }
 

@@ -14,7 +14,7 @@ use crate::cluster::address;
 use crate::history::{Broker, Topic};
 
 /// A client gives a broker more time than a lease lasts.
-const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
+pub const REQUEST_TIMEOUT: Duration = Duration::from_secs(12);
 
 /// Any broker can answer these requests, so a client soon tries another one.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(2);

@@ -7,7 +7,7 @@ use ketcd_protocol::messages::offsets::{
 };
 
 use super::connections::Coordinator;
-use super::waiting::Need;
+use super::waiting::{Need, Setback};
 use super::{Clients, Connections, Failure, GROUP, succeeded};
 use crate::history::Topic;
 use crate::journal::{check, note};
@@ -17,12 +17,16 @@ const MEMBER: &str = "member";
 pub async fn run(clients: &'static Clients) {
     let mut connections = Connections::new(clients);
     let (mut epoch, mut owned) = (0, Partitions::new());
+    let mut setback = Setback::default();
     loop {
         clients.await_cue(1500).await;
-        if let Err(failure) = work(&mut connections, &mut epoch, &mut owned).await {
-            note(format_args!("the member of the consumer group has got {failure}, and joins again"));
-            (epoch, owned) = (0, Partitions::new());
-        }
+        let Err(failure) = work(&mut connections, &mut epoch, &mut owned).await else {
+            setback.end();
+            continue;
+        };
+        setback.note(&clients.waits, "the consumer group", Need::InternalTopics, &failure);
+        note(format_args!("the member of the consumer group has got {failure}, and joins again"));
+        (epoch, owned) = (0, Partitions::new());
     }
 }
 
@@ -67,7 +71,8 @@ async fn commit(connections: &mut Connections, topic: Topic, epoch: i32) -> Resu
         let result = response.and_then(|response| succeeded(response.topics[0].partitions[0].error.code()));
         clients.with_commits(topic, GROUP, |commits| match result {
             Ok(()) => commits.acknowledge(offset),
-            Err(_) => commits.leave_unconfirmed(offset),
+            Err(Failure::NoResponse(_)) => commits.leave_unconfirmed(offset),
+            Err(Failure::Refused(_)) => commits.refuse(offset),
         });
         result
     };
@@ -102,7 +107,8 @@ pub async fn check_committed(
         let found = fetched.iter().find(|found| *found.name == topic.to_string());
         let offset = found.map_or(-1, |found| found.partitions[0].offset);
         let whose = format!("the offset of the group {group} in {topic}");
-        check(clients.with_commits(topic, group, |commits| commits.fetched(&whose, offset)));
+        let is_new = clients.is_only_topic_of_its_name(topic);
+        check(clients.with_commits(topic, group, |commits| commits.fetched(&whose, offset, is_new)));
     }
     Ok(())
 }

@@ -11,7 +11,7 @@ mod waiting;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-pub use connections::{Connections, Failure, Partition, View, name, succeeded};
+pub use connections::{Connections, Failure, Partition, REQUEST_TIMEOUT, View, name, succeeded};
 pub use producer::{OLD_PRODUCE, produce_request};
 pub use share::begin_at_earliest;
 use support::Random;
@@ -49,6 +49,8 @@ pub struct TopicState {
     /// From the request to delete the topic until it is undeleted, clients leave it alone.
     pub is_deleted: bool,
     pub was_deleted: bool,
+    /// How many replicas the operator has asked for, unless a command has left that in doubt.
+    pub replicas: Option<usize>,
     /// Whether a producer has sent records with `acks=1`.
     pub has_acks_1: bool,
 }
@@ -82,9 +84,16 @@ impl Clients {
     /// Starts the idempotent producer and the reader of a new topic.
     pub fn add_topic(&'static self, topic: Topic, settings: TopicSettings) {
         self.ledger.borrow_mut().create(topic, settings.kind == TopicKind::Compacted);
-        self.topics
-            .borrow_mut()
-            .insert(topic, TopicState { settings, is_deleted: false, was_deleted: false, has_acks_1: false });
+        self.topics.borrow_mut().insert(
+            topic,
+            TopicState {
+                settings,
+                is_deleted: false,
+                was_deleted: false,
+                replicas: Some(settings.replicas),
+                has_acks_1: false,
+            },
+        );
         detach(producer::idempotent(self, topic));
         detach(reader::follow(self, topic, settings.has_transactions, 300));
     }
@@ -104,7 +113,9 @@ impl Clients {
             Client::SlowReader { topic, is_read_committed } => {
                 detach(reader::follow(self, topic, is_read_committed, 8_000))
             }
-            Client::Transactions { protocol, seconds } => detach(transactions::run(self, protocol, seconds)),
+            Client::Transactions { protocol, seconds, producers } => {
+                (0..producers).for_each(|_| detach(transactions::run(self, protocol, seconds)));
+            }
             Client::ConsumerGroup => detach(group::run(self)),
             Client::ShareGroup(topic) => detach(share::run(self, topic)),
         }
@@ -129,6 +140,11 @@ impl Clients {
         self.topic(topic).is_some_and(|state| !state.was_deleted) && !self.ledger.borrow().was_exposed(topic)
     }
 
+    /// Whether no topic of this name has ever been deleted, so that no group can have earlier offsets for it.
+    fn is_only_topic_of_its_name(&self, topic: Topic) -> bool {
+        !self.topics.borrow().iter().any(|(other, state)| other.has_name_of(topic) && state.was_deleted)
+    }
+
     pub fn live_topics(&self) -> Vec<Topic> {
         self.topics.borrow().keys().copied().filter(|topic| self.is_live(*topic)).collect()
     }
@@ -136,7 +152,7 @@ impl Clients {
     /// Notes that a topic may be deleted from now on, or is back. Its groups may have lost their offsets.
     pub fn set_deleted(&self, topic: Topic, is_deleted: bool) {
         if let Some(state) = self.topics.borrow_mut().get_mut(&topic) {
-            (state.is_deleted, state.was_deleted) = (is_deleted, true);
+            (state.is_deleted, state.was_deleted, state.replicas) = (is_deleted, true, None);
         }
         self.commits.borrow_mut().retain(|(other, _), _| *other != topic);
         // An undeleted topic may begin with a lower leader epoch.

@@ -9,7 +9,7 @@ use ketcd_protocol::records::{BatchBuilder, NewRecord};
 use super::{Clients, Connections, Failure, Need, name, succeeded};
 use crate::checker::{Content, RecordId, Rule, TransactionId};
 use crate::history::{Topic, TopicKind};
-use crate::journal::{check, fail, wall_clock};
+use crate::journal::{check, fail, now, wall_clock};
 
 /// The last version with which a transaction needs AddPartitionsToTxn.
 pub const OLD_PRODUCE: i16 = 11;
@@ -34,12 +34,13 @@ impl Batch {
         let mut add = |_| {
             let content = Content { transaction, ..content(clients, topic) };
             let id = clients.ledger.borrow_mut().send(topic, content);
-            let (key, number) = (content.key.to_string(), id.to_string());
+            let (key, value) = (content.key.to_string(), (!content.is_tombstone).then_some(&[b'v'; 40][..]));
+            let label = label(id, key.as_bytes(), value);
             let record = NewRecord {
                 timestamp: created_ms,
                 key: Some(key.as_bytes()),
-                value: (!content.is_tombstone).then_some(&[b'v'; 40]),
-                headers: &[(b"id", Some(number.as_bytes()))],
+                value,
+                headers: &[(b"id", Some(label.as_bytes()))],
             };
             builder.push(record).expect("the record fits");
             id
@@ -72,15 +73,19 @@ impl Batch {
         /// Health warns about a clock from this difference on.
         const TOLERANCE_MS: i64 = 10_000;
 
+        let has_stamps =
+            clients.topic(self.topic).is_some_and(|state| state.settings.kind == TopicKind::LogAppendTime);
         let right = self.created_ms - TOLERANCE_MS..wall_clock().as_millis() as i64 + TOLERANCE_MS;
-        if stamped_ms != -1
-            && !right.contains(&stamped_ms)
-            && self.created_ms > clients.clocks_settle_at.get()
-        {
+        if has_stamps && !right.contains(&stamped_ms) && self.created_ms > clients.clocks_settle_at.get() {
             let seconds = (stamped_ms - self.created_ms) / 1000;
             fail(Rule::WrongTime.broken(format!("{} has stamped a batch {seconds} s ahead", self.topic)));
         }
     }
+}
+
+/// The header of a record, with its id and with what its key and its value must be.
+pub fn label(id: RecordId, key: &[u8], value: Option<&[u8]>) -> String {
+    format!("{id} {}", crc32fast::hash(&[key, &[value.is_some().into()], value.unwrap_or_default()].concat()))
 }
 
 /// Keys are in use only for a while, so that later values do not hide the loss of a value or a tombstone.
@@ -90,7 +95,7 @@ fn content(clients: &Clients, topic: Topic) -> Content {
     clients.random(|random| {
         let is_tombstone = is_compacted && random.once_in(10);
         let key = if is_tombstone { random.below(recent) } else { recent + random.below(3) };
-        Content { key: key as usize, is_tombstone, transaction: None }
+        Content { key: key as usize, is_tombstone, transaction: None, created_at: now() }
     })
 }
 

@@ -8,12 +8,13 @@ use ketcd_client::messages::fetch_response::PartitionData;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::list_offsets::{ListOffsetsPartition, ListOffsetsRequest, ListOffsetsTopic};
 use ketcd_protocol::records::marker::EndMarker;
-use ketcd_protocol::records::{self, batch};
+use ketcd_protocol::records::{self, RecordView, batch};
 
+use super::producer::label;
 use super::{Clients, Connections, Failure, Need, Partition, name, succeeded};
 use crate::checker::{Read, RecordId, Rule};
 use crate::history::Topic;
-use crate::journal::{check, fail, note};
+use crate::journal::{check, fail, note, now};
 
 /// The timestamps with which ListOffsets asks for the start and the end of a log.
 pub const EARLIEST: i64 = -2;
@@ -49,6 +50,7 @@ impl Reader {
             Err(failure) => return Err(failure),
         }
 
+        read.at = now();
         let checked = clients.ledger.borrow_mut().read(self.topic, &read);
         if checked.is_err() {
             note(format_args!("broker {leader} has answered for {partition:?}: {read:?}"));
@@ -149,12 +151,22 @@ fn decode(fetched: &PartitionData, read: &mut Read) -> Result<(), String> {
         } else if !(header.is_transactional() && aborting.contains(&header.producer_id)) {
             for record in records::walk(&plain, header.record_count) {
                 let record = record.map_err(|error| error.to_string())?;
-                let id = record.headers().next().and_then(|id| str::from_utf8(id.value?).ok()?.parse().ok());
                 let offset = header.base_offset + i64::from(record.offset_delta);
-                read.records.insert(offset, id.ok_or("a record has no id")?);
+                let id = id_of(&record).ok_or_else(|| format!("the record at {offset} has changed"))?;
+                if read.records.last_key_value().is_some_and(|(last, _)| *last >= offset) {
+                    return Err(format!("the offset {offset} is out of order"));
+                }
+                read.records.insert(offset, id);
             }
         }
     }
     read.records = read.records.split_off(&read.from);
     Ok(())
+}
+
+/// The id of a record whose key and value are as they were sent.
+fn id_of(record: &RecordView<'_>) -> Option<RecordId> {
+    let found = str::from_utf8(record.headers().next()?.value?).ok()?;
+    let id = found.split(' ').next()?.parse().ok()?;
+    (found == label(id, record.key?, record.value)).then_some(id)
 }

@@ -9,7 +9,7 @@ use ketcd_protocol::messages::share_fetch::{AcknowledgedPartition, Acknowledgeme
 use ketcd_protocol::messages::share_group::ShareGroupHeartbeat;
 
 use super::connections::Coordinator;
-use super::waiting::Need;
+use super::waiting::{Need, Setback};
 use super::{Clients, Connections, Failure, succeeded};
 use crate::checker::Deliveries;
 use crate::history::Topic;
@@ -71,12 +71,18 @@ impl Session {
     }
 
     async fn work(mut self) {
+        let clients = self.connections.clients;
+        let mut setback = Setback::default();
         loop {
-            self.connections.clients.until_live(self.topic).await;
-            if self.fetch().await.is_err() {
-                self.connections.disconnect();
-                self.connections.back_off().await;
-                self.epoch = OPENS;
+            clients.until_live(self.topic).await;
+            match self.fetch().await {
+                Ok(()) => setback.end(),
+                Err(failure) => {
+                    setback.note(&clients.waits, "ShareFetch", Need::Topic(self.topic), failure);
+                    self.connections.disconnect();
+                    self.connections.back_off().await;
+                    self.epoch = OPENS;
+                }
             }
         }
     }

@@ -15,6 +15,7 @@ use ketcd_protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 use super::connections::Coordinator;
 use super::group::check_committed;
 use super::producer::{Batch, OLD_PRODUCE};
+use super::waiting::Setback;
 use super::{Clients, Connections, Failure, Need, Pace, succeeded};
 use crate::checker::TransactionId;
 use crate::history::{Protocol, Topic};
@@ -28,6 +29,7 @@ struct Transactions {
     producer: Producer,
     /// The next sequence number of each topic.
     sequences: BTreeMap<Topic, i32>,
+    setback: Setback,
 }
 
 /// Runs transactions that last up to `seconds`. After a fatal error, a new producer fences the old one.
@@ -39,10 +41,22 @@ pub async fn run(clients: &'static Clients, protocol: Protocol, seconds: u64) {
     loop {
         let number = clients.transactional_ids.replace(clients.transactional_ids.get() + 1);
         let id = format!("{protocol:?}-{number}").to_lowercase().into();
-        let mut transactions =
-            Transactions { connections, protocol, id, producer: NO_PRODUCER, sequences: BTreeMap::new() };
+        let mut transactions = Transactions {
+            connections,
+            protocol,
+            id,
+            producer: NO_PRODUCER,
+            sequences: BTreeMap::new(),
+            setback: Setback::default(),
+        };
         while let Err(failure) = transactions.work(seconds).await {
             note(format_args!("the transactional producer {} has got {failure}", transactions.id));
+            transactions.setback.note(
+                &clients.waits,
+                "a whole transaction",
+                Need::Transaction(None),
+                failure,
+            );
             clients.think(500).await;
         }
         connections = transactions.connections;
@@ -61,8 +75,9 @@ impl Transactions {
                 pause(2000).await;
             } else {
                 let length = Duration::from_millis(clients.random(|random| random.below(seconds * 1000)));
-                self.transact(&topics, now() + length).await?;
+                self.transact(&topics, if self.setback.lasts() { now() } else { now() + length }).await?;
             }
+            self.setback.end();
         }
         Ok(())
     }

@@ -19,6 +19,8 @@ pub struct Wait {
     pub what: &'static str,
     pub need: Need,
     pub since: Duration,
+    /// Since when the cluster has owed the operation without a break.
+    pub owed_since: Duration,
     pub last_error: String,
 }
 
@@ -48,12 +50,37 @@ pub struct Waiting<'a> {
     number: usize,
 }
 
+/// A client that has begun again after a fatal error, and has not finished a piece of work since. Without it,
+/// a broker that ends each attempt at once would never make a client wait.
+#[derive(Default)]
+pub struct Setback(Option<Waiting<'static>>);
+
+impl Setback {
+    pub fn note(&mut self, waits: &'static Waits, what: &'static str, need: Need, error: impl ToString) {
+        self.0.get_or_insert_with(|| waits.begin(what, need)).note_error(error.to_string());
+    }
+
+    pub const fn lasts(&self) -> bool {
+        self.0.is_some()
+    }
+
+    pub fn end(&mut self) {
+        self.0 = None;
+    }
+}
+
 impl Waits {
     pub fn begin(&self, what: &'static str, need: Need) -> Waiting<'_> {
         let number = self.begun.replace(self.begun.get() + 1);
-        let wait = Wait { what, need, since: now(), last_error: "no response".to_owned() };
+        let wait = Wait { what, need, since: now(), owed_since: now(), last_error: "no response".to_owned() };
         self.open.borrow_mut().insert(number, wait);
         Waiting { waits: self, number }
+    }
+
+    /// Lets the time begin again for the waits that the cluster cannot serve at present.
+    pub fn excuse(&self, is_excused: impl Fn(Need) -> bool) {
+        let mut open = self.open.borrow_mut();
+        open.values_mut().filter(|wait| is_excused(wait.need)).for_each(|wait| wait.owed_since = now());
     }
 
     /// The open waits, the oldest first.

@@ -5,19 +5,19 @@ pub mod process;
 mod relay;
 
 use std::cell::{Cell, RefCell};
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::io;
+use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::Command;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 pub use disk::Disk;
 use process::{LOGS, PROGRAM, Process};
 use relay::Relay;
-use world::{BUCKET, CLIENTS, ETCD, ROOT};
+use world::{BUCKET, CLIENTS, ETCD, ROOT, Volume};
 
 use crate::checker::Rule;
 use crate::history::{Accident, Broker, History, Setup};
@@ -25,6 +25,9 @@ use crate::journal::{fail, note, now};
 
 /// How long a server may take to stop before it is killed, as in Kubernetes.
 const GRACE_PERIOD: Duration = Duration::from_secs(30);
+
+/// The line with which each process begins in the log of its machine.
+const START: &str = "--- a new process starts";
 
 /// A command that takes longer is killed.
 const COMMAND_LIMIT: Duration = Duration::from_secs(60);
@@ -108,6 +111,7 @@ impl Cluster {
             return;
         }
         note(format_args!("{} starts", name(machine)));
+        writeln!(process::log(&name(machine)), "{START}").expect("the log has room");
         let mut command = Command::new(PROGRAM);
         command.arg("broker").stdout(process::log(&name(machine))).stderr(process::log(&name(machine)));
         for setting in self.settings(machine) {
@@ -118,23 +122,30 @@ impl Cluster {
 
     /// Sends a signal to those of these servers that run, and waits for their end.
     pub async fn stop(&self, machines: impl IntoIterator<Item = usize>, signal: i32) {
+        self.check_exits();
         let running = |machine| Some((machine, self.running.borrow_mut().remove(&machine)?));
         let stopping: Vec<(usize, Process)> = machines.into_iter().filter_map(running).collect();
         stopping.iter().for_each(|(_, process)| process.signal(signal));
         for (machine, process) in stopping {
             let status = process.end_within(GRACE_PERIOD).await;
             note(format_args!("{} has ended with {status}", name(machine)));
+            let hangs =
+                matches!(world::with(|world| world.machines[machine].disk), Volume::Hangs | Volume::Slow);
+            let is_as_asked = status.success() || status.signal() == Some(signal) || hangs;
+            if !is_as_asked && has_served(machine) {
+                crashed(machine, status);
+            }
         }
     }
 
-    /// Fails the history if a server has ended although nothing has killed it, unless it is `excused`.
-    pub fn check_exits(&self, excused: &BTreeSet<usize>) {
-        for (machine, process) in
-            self.running.borrow().iter().filter(|(machine, _)| !excused.contains(machine))
-        {
-            if let Some(status) = process.status().filter(|status| status.signal() != Some(libc::SIGKILL)) {
-                let last = log_of(*machine).lines().last().unwrap_or_default().to_owned();
-                fail(Rule::Crash.broken(format!("{} has ended with {status}: {last}", name(*machine))));
+    /// Fails the history if a server has ended although nothing has killed it. Only a start may give up, as
+    /// it does without etcd or without a disk.
+    pub fn check_exits(&self) {
+        for (&machine, process) in self.running.borrow().iter() {
+            match process.status() {
+                Some(status) if status.signal() == Some(libc::SIGKILL) => {}
+                Some(status) if status.signal().is_some() || has_served(machine) => crashed(machine, status),
+                _ => {}
             }
         }
     }
@@ -204,4 +215,14 @@ fn name(machine: usize) -> String {
 
 fn log_of(machine: usize) -> String {
     fs::read_to_string(format!("{LOGS}/{}.log", name(machine))).expect("the log is there")
+}
+
+/// Whether the last process of a machine has finished its start.
+fn has_served(machine: usize) -> bool {
+    log_of(machine).rsplit(START).next().is_some_and(|last| last.contains("broker serves"))
+}
+
+fn crashed(machine: usize, status: ExitStatus) -> ! {
+    let last = log_of(machine).lines().last().unwrap_or_default().to_owned();
+    fail(Rule::Crash.broken(format!("{} has ended with {status}: {last}", name(machine))))
 }

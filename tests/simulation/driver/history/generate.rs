@@ -124,9 +124,8 @@ impl Generator {
 
     fn clients(&mut self) -> Vec<Client> {
         let mut clients = vec![
-            Client::Transactions { protocol: Protocol::Old, seconds: self.random.pick(&[1, 1, 5, 30]) },
-            Client::Transactions { protocol: Protocol::Old, seconds: 1 },
-            Client::Transactions { protocol: Protocol::New, seconds: self.random.pick(&[1, 5, 30]) },
+            self.transactions(Protocol::Old),
+            self.transactions(Protocol::New),
             Client::ConsumerGroup,
             Client::ShareGroup(self.topic()),
         ];
@@ -136,6 +135,11 @@ impl Generator {
         }
         clients.retain(|_| self.random.chance(65));
         clients
+    }
+
+    fn transactions(&mut self, protocol: Protocol) -> Client {
+        let (seconds, producers) = (self.random.pick(&[1, 1, 5, 30]), self.random.pick(&[1, 1, 2, 12]));
+        Client::Transactions { protocol, seconds, producers }
     }
 
     /// Lets the clients write something that the accident can harm, and takes the snapshot that it needs.

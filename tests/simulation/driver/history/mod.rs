@@ -11,6 +11,7 @@ use std::str::FromStr;
 pub use generate::kinds;
 use serde::{Deserialize, Serialize};
 use support::FileFault;
+use world::ETCD;
 
 /// The id of a broker, which is also the number of its machine.
 pub type Broker = usize;
@@ -92,10 +93,11 @@ pub enum Client {
         topic: Topic,
         is_read_committed: bool,
     },
-    /// Transactional producers, one after the other. Each transaction stays open for up to `seconds`.
+    /// This many transactional producers. Each transaction stays open for up to `seconds`.
     Transactions {
         protocol: Protocol,
         seconds: u64,
+        producers: usize,
     },
     ConsumerGroup,
     ShareGroup(Topic),
@@ -250,6 +252,37 @@ pub enum Action {
     },
 }
 
+impl Step {
+    /// The brokers that the step names.
+    fn brokers(&self) -> Vec<Broker> {
+        match self {
+            Self::Snapshot(ETCD) => Vec::new(),
+            Self::Accident(Accident::Links { from, to, .. }) => {
+                to.iter().chain([from]).copied().filter(|machine| *machine != ETCD).collect()
+            }
+            Self::Operator(Action::Reassign { to, .. }) => to.clone(),
+            Self::Snapshot(broker)
+            | Self::Operator(Action::Drain { broker, .. } | Action::Restart { broker, .. })
+            | Self::Accident(
+                Accident::Killed(broker)
+                | Accident::KilledAtFileOperation { broker, .. }
+                | Accident::Stopped(broker)
+                | Accident::Paused(broker)
+                | Accident::PowerFails(broker)
+                | Accident::ClockJumps { broker, .. }
+                | Accident::DiskFull(broker)
+                | Accident::RecordsFillDisks { replicas: broker }
+                | Accident::DiskSlow(broker)
+                | Accident::DiskHangs(broker)
+                | Accident::DiskFails(broker)
+                | Accident::DiskEmptied { broker, .. }
+                | Accident::DiskRestored { broker, .. },
+            ) => vec![*broker],
+            _ => Vec::new(),
+        }
+    }
+}
+
 impl Topic {
     const NAMES: u16 = 100;
 
@@ -269,6 +302,20 @@ impl History {
             Step::Accident(accident) => Some(accident),
             _ => None,
         })
+    }
+
+    /// Checks that the steps fit the setup.
+    fn check(&self) -> Result<(), String> {
+        let Setup { brokers, syncs, .. } = self.setup;
+        if !(3..ETCD).contains(&brokers) {
+            return Err(format!("a history has 3 to {} brokers", ETCD - 1));
+        }
+        if !syncs && self.accidents().any(|accident| *accident == Accident::PowerFailsEverywhere) {
+            return Err("power_fails_everywhere loses records unless the setup has \"syncs\":true".to_owned());
+        }
+        let fits = |step: &&Step| step.brokers().iter().all(|broker| (1..=brokers).contains(broker));
+        let wrong = self.steps.iter().find(|step| !fits(step));
+        wrong.map_or(Ok(()), |step| Err(format!("{}: the brokers are 1 to {brokers}", json(step))))
     }
 
     pub fn has_tiered_topic(&self) -> bool {
@@ -311,7 +358,8 @@ impl FromStr for History {
         }
         let mut lines = text.lines().map(str::trim).filter(|line| !line.is_empty() && !line.starts_with('#'));
         let setup = parse(lines.next().ok_or("the history is empty")?)?;
-        Ok(Self { setup, steps: lines.map(parse).collect::<Result<_, _>>()? })
+        let history = Self { setup, steps: lines.map(parse).collect::<Result<_, _>>()? };
+        history.check().map(|()| history)
     }
 }
 
@@ -325,6 +373,12 @@ mod tests {
             let history = History::random(seed, 3);
             assert_eq!(format!("# a comment\n\n{history}").parse(), Ok(history));
         }
+    }
+
+    #[test]
+    fn step_names_only_brokers_that_exist() {
+        let error = format!("{}{{\"snapshot\":5}}", History::random(1, 1)).parse::<History>().unwrap_err();
+        assert!(error.starts_with("{\"snapshot\":5}: the brokers are 1 to"), "{error}");
     }
 
     #[test]

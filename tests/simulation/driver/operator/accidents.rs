@@ -19,6 +19,18 @@ use crate::journal::{note, now, pause, wall_clock};
 /// The topic with which a producer fills disks. The ledger does not know its records.
 const FLOOD: &str = "flood";
 
+/// The ending of the files with records.
+const SEGMENT: &str = ".log";
+
+/// Whose records an accident may destroy on a broker.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Harm {
+    AllTopics,
+    Topic(Topic),
+    /// It hits only a file that can be rebuilt (rule S6).
+    NoRecords,
+}
+
 impl Operator {
     pub(super) async fn cause(&self, accident: &Accident) -> io::Result<()> {
         let cluster = self.cluster;
@@ -27,6 +39,8 @@ impl Operator {
             trouble.etcd = is_of_etcd(accident);
             trouble.bucket = matches!(accident, Accident::BucketHangs | Accident::BucketFails);
         });
+        let fills_disk = matches!(accident, Accident::DiskFull(_) | Accident::RecordsFillDisks { .. });
+        self.was_disk_full.update(|was| was || fills_disk);
         self.replicas_before.replace(self.clients.view.borrow().partitions.clone());
         match *accident {
             Accident::Killed(broker) => cluster.stop([broker], SIGKILL).await,
@@ -45,21 +59,22 @@ impl Operator {
             Accident::DiskSlow(broker) => set_disk(broker, Volume::Slow),
             Accident::DiskHangs(broker) => set_disk(broker, Volume::Hangs),
             Accident::DiskFails(broker) => {
-                self.expose(broker, None).await;
+                self.expose(broker, Harm::AllTopics).await;
                 set_disk(broker, Volume::Fails);
             }
             Accident::DiskEmptied { broker, outage } => {
-                self.change_files(broker, None, outage, || Disk(broker).empty()).await?;
+                self.change_files(broker, Harm::AllTopics, outage, || Disk(broker).empty()).await?;
             }
             Accident::DiskRestored { broker, outage } if Disk(broker).has_snapshot() => {
-                self.change_files(broker, None, outage, || Disk(broker).restore_snapshot()).await?;
+                self.change_files(broker, Harm::AllTopics, outage, || Disk(broker).restore_snapshot())
+                    .await?;
             }
             Accident::DiskRestored { .. } => {}
             Accident::FolderRemoved { topic, replica, outage } => {
                 let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
                 let folder = Disk(broker).folder_of(topic);
                 let remove = || if folder.exists() { fs::remove_dir_all(&folder) } else { Ok(()) };
-                self.change_files(broker, Some(topic), outage, remove).await?;
+                self.change_files(broker, Harm::Topic(topic), outage, remove).await?;
             }
             Accident::FileDamaged { topic, replica, ref ending, file, fault, outage } => {
                 let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
@@ -74,7 +89,8 @@ impl Operator {
                     }
                     Ok(())
                 };
-                self.change_files(broker, Some(topic), outage, damage).await?;
+                let harm = if ending == SEGMENT { Harm::Topic(topic) } else { Harm::NoRecords };
+                self.change_files(broker, harm, outage, damage).await?;
             }
 
             Accident::Links { from, ref to, fault } => {
@@ -97,6 +113,7 @@ impl Operator {
     /// Ends an accident, and starts the servers that do not run.
     pub(super) async fn repair(&self, accident: &Accident) -> io::Result<()> {
         let cluster = self.cluster;
+        cluster.check_exits();
         self.late_start.take().inspect(JoinHandle::abort);
         match *accident {
             Accident::KilledAtFileOperation { broker, .. } => cluster.stop([broker], SIGKILL).await,
@@ -106,7 +123,7 @@ impl Operator {
             Accident::RecordsFillDisks { .. } => self.trim_flood().await?,
             Accident::DiskSlow(broker) | Accident::DiskHangs(broker) => set_disk(broker, Volume::Works),
             Accident::DiskFails(broker) => {
-                self.expose(broker, None).await;
+                self.expose(broker, Harm::AllTopics).await;
                 cluster.stop([broker], SIGTERM).await;
                 Disk(broker).empty()?;
                 set_disk(broker, Volume::Works);
@@ -164,18 +181,18 @@ impl Operator {
     async fn fail_power(&self, brokers: &[Broker]) -> io::Result<()> {
         if !self.cluster.setup.syncs {
             for &broker in brokers {
-                self.expose(broker, None).await;
+                self.expose(broker, Harm::AllTopics).await;
             }
         }
         self.cluster.stop(brokers.iter().copied(), SIGKILL).await;
         brokers.iter().try_for_each(|broker| self.clients.random(|random| Disk(*broker).lose_power(random)))
     }
 
-    /// Changes the files of one topic of a broker, or of all its topics, during an outage.
+    /// Changes the files of a broker during an outage.
     async fn change_files(
         &self,
         broker: Broker,
-        topic: Option<Topic>,
+        harm: Harm,
         outage: Outage,
         change: impl FnOnce() -> io::Result<()>,
     ) -> io::Result<()> {
@@ -189,7 +206,7 @@ impl Operator {
                 cluster.stop([other], SIGTERM).await;
             }
         }
-        self.expose(broker, topic).await;
+        self.expose(broker, harm).await;
         match outage {
             Outage::Nobody => {}
             Outage::Killed => cluster.stop([broker], SIGKILL).await,
@@ -227,11 +244,12 @@ impl Operator {
     }
 
     /// Tells the ledger which topics have their only replica on a broker whose files are harmed.
-    async fn expose(&self, broker: Broker, only: Option<Topic>) {
+    async fn expose(&self, broker: Broker, harm: Harm) {
         let _ = self.look().await;
         let mut topics: Vec<Topic> = self.clients.topics.borrow().keys().copied().collect();
         topics.retain(|topic| self.is_last_of_its_name(*topic));
-        for topic in topics.into_iter().filter(|topic| only.is_none_or(|only| only == *topic)) {
+        for topic in topics.into_iter().filter(|topic| harm == Harm::AllTopics || harm == Harm::Topic(*topic))
+        {
             if self.replicas(topic).is_some_and(|replicas| replicas == [broker]) {
                 let commits = self.clients.commits.borrow();
                 let committed =
@@ -316,10 +334,13 @@ fn set_disk(broker: Broker, volume: Volume) {
     world::with(|world| world.machines[broker].disk = volume);
 }
 
-/// The files of a replica that have this ending and some content, in the order of their names.
+/// The files of a replica that have this ending and some content, in the order of their names. Segments count
+/// only for their own ending.
 fn used_files(broker: Broker, topic: Topic, ending: &str) -> Vec<PathBuf> {
     let folder = Disk(broker).folder_of(topic);
     let names = world::synced::present_names(&folder).unwrap_or_default().into_keys();
-    let paths = names.filter(|name| name.ends_with(ending)).map(|name| folder.join(name));
+    let paths = names
+        .filter(|name| name.ends_with(ending) && name.ends_with(SEGMENT) == (ending == SEGMENT))
+        .map(|name| folder.join(name));
     paths.filter(|path| fs::read(path).is_ok_and(|bytes| bytes.iter().any(|byte| *byte != 0))).collect()
 }

@@ -6,7 +6,7 @@ use libc::{SIGKILL, SIGTERM};
 use world::{ETCD, ROOT};
 
 use super::Operator;
-use crate::checker::Rule;
+use crate::checker::{Rule, TOMBSTONE_RETENTION};
 use crate::cluster::{Output, address};
 use crate::history::{Accident, Action, Broker, Topic, TopicKind, TopicSettings};
 use crate::journal::{fail, now, pause};
@@ -15,7 +15,7 @@ use crate::journal::{fail, now, pause};
 const PATIENCE: Duration = Duration::from_secs(60);
 
 impl Operator {
-    /// Returns whether the action was tried. It is not if it has lost its topic, or if the manual forbids it.
+    /// Returns whether the action was done. It is left out if it has lost its topic or the manual forbids it.
     pub(super) async fn act(&self, action: &Action) -> bool {
         let clients = self.clients;
         match *action {
@@ -36,17 +36,18 @@ impl Operator {
             Action::Create { topic, settings } => {
                 clients.free_name(topic);
                 self.replicas_before.borrow_mut().remove(&topic.to_string());
-                if self.complete(action, &creation(topic, settings)).await {
-                    clients.add_topic(topic, settings);
+                if !self.complete(action, &creation(topic, settings)).await {
+                    return false;
                 }
+                clients.add_topic(topic, settings);
             }
-            Action::Alter { topic, min_isr } => self.set_min_isr(topic, min_isr).await,
+            Action::Alter { topic, min_isr } => return self.set_min_isr(topic, min_isr).await,
             Action::Trim { topic, keep } => return self.trim(topic, keep).await,
             Action::Delete(topic) => {
                 clients.set_deleted(topic, true);
-                self.complete(action, &format!("topic delete {topic} --if-exists --yes")).await;
+                return self.complete(action, &format!("topic delete {topic} --if-exists --yes")).await;
             }
-            Action::Undelete(topic) => self.undelete(topic).await,
+            Action::Undelete(topic) => return self.undelete(topic).await,
             Action::Reassign { topic, ref to } => {
                 let brokers: Vec<String> = to.iter().map(Broker::to_string).collect();
                 return self.reassign(topic, to.len(), &format!("0={}", brokers.join(","))).await;
@@ -54,13 +55,13 @@ impl Operator {
             Action::ChangeReplicationFactor { topic, replicas } => {
                 return self.reassign(topic, replicas, &format!("--replication-factor {replicas}")).await;
             }
-            Action::Elect => drop(self.cluster.ask("cluster elect").await),
+            Action::Elect => return self.cluster.ask("cluster elect").await.succeeded,
             Action::Drain { broker, moves_replicas } => {
                 self.drained.borrow_mut().insert(broker);
                 let replicas = if moves_replicas { "--replicas" } else { "" };
-                self.cluster.ask(&format!("cluster drain {broker} {replicas}")).await;
+                return self.cluster.ask(&format!("cluster drain {broker} {replicas}")).await.succeeded;
             }
-            Action::Rebalance => drop(self.cluster.ask("cluster rebalance").await),
+            Action::Rebalance => return self.administer("cluster rebalance").await,
             Action::Restore(seconds) => return self.back_up_and_restore(seconds).await,
             Action::Restart { broker, kills, seconds } => return self.restart(broker, kills, seconds).await,
         }
@@ -78,6 +79,7 @@ impl Operator {
                 Action::Delete(topic) => {
                     self.insist(&format!("topic delete {topic} --if-exists --yes")).await
                 }
+                Action::Undelete(topic) => self.undelete_after_repair(topic).await,
                 _ => drop(self.act(&action).await),
             }
         }
@@ -112,15 +114,19 @@ impl Operator {
         }
     }
 
-    /// Runs a command that must succeed while one broker is down. If more is wrong, the action is postponed.
+    /// Runs a command that must succeed while one broker is down.
+    async fn administer(&self, words: &str) -> bool {
+        self.repeat(words, async || self.cluster.ask(words).await, || self.owes_administration()).await
+    }
+
+    /// [`Operator::administer`], but postpones the action if more is wrong.
     async fn complete(&self, action: &Action, words: &str) -> bool {
-        let is_done =
-            self.repeat(words, async || self.cluster.ask(words).await, || self.owes_administration()).await;
+        let is_done = self.administer(words).await;
         self.postponed.borrow_mut().extend((!is_done).then(|| action.clone()));
         is_done
     }
 
-    pub(super) async fn set_min_isr(&self, topic: Topic, min_isr: usize) {
+    pub(super) async fn set_min_isr(&self, topic: Topic, min_isr: usize) -> bool {
         let set = |change: &dyn Fn(usize) -> usize| {
             let mut topics = self.clients.topics.borrow_mut();
             topics.entry(topic).and_modify(|state| state.settings.min_isr = change(state.settings.min_isr));
@@ -128,9 +134,11 @@ impl Operator {
         // Until the command has succeeded, either value may apply.
         set(&|old| old.max(min_isr));
         let words = format!("topic alter {topic} -c min.insync.replicas={min_isr}");
-        if self.complete(&Action::Alter { topic, min_isr }, &words).await {
+        let is_done = self.complete(&Action::Alter { topic, min_isr }, &words).await;
+        if is_done {
             set(&|_| min_isr);
         }
+        is_done
     }
 
     async fn trim(&self, topic: Topic, keep: i64) -> bool {
@@ -142,10 +150,11 @@ impl Operator {
         ledger.borrow_mut().request_trim(topic, before);
         let words = format!("topic trim {topic} --before {before} --yes");
         let is_owed = || self.owes_administration() && self.owes_topic(topic);
-        if self.repeat(&words, async || self.cluster.ask(&words).await, is_owed).await {
+        let is_done = self.repeat(&words, async || self.cluster.ask(&words).await, is_owed).await;
+        if is_done {
             ledger.borrow_mut().confirm_trim(topic, before);
         }
-        true
+        is_done
     }
 
     /// A transaction that was open at the deletion stays open, so a topic with transactions stays deleted.
@@ -170,11 +179,35 @@ impl Operator {
         self.clients.topics.borrow().keys().all(|other| *other <= topic || !other.has_name_of(topic))
     }
 
-    /// The command may refuse, for example while the only replica is offline, or after a disk was full.
-    async fn undelete(&self, topic: Topic) {
-        if self.cluster.ask(&format!("topic undelete {topic}")).await.succeeded {
+    /// The command refuses while the only complete log may be offline, so a failure postpones the action.
+    async fn undelete(&self, topic: Topic) -> bool {
+        let is_done = self.cluster.ask(&format!("topic undelete {topic}")).await.succeeded;
+        if is_done {
             self.clients.set_deleted(topic, false);
+        } else {
+            self.postponed.borrow_mut().push(Action::Undelete(topic));
         }
+        is_done
+    }
+
+    /// A full disk makes deletions final, and a lost only copy may leave nothing to bring back.
+    async fn undelete_after_repair(&self, topic: Topic) {
+        if !self.can_undelete(topic)
+            || self.was_disk_full.get()
+            || self.clients.ledger.borrow().was_exposed(topic)
+        {
+            return;
+        }
+        // An attempt that got no response may have succeeded.
+        let undelete = async || match self.cluster.ask(&format!("topic undelete {topic}")).await {
+            output if output.succeeded => output,
+            failed => Output {
+                succeeded: self.cluster.ask(&format!("topic describe {topic}")).await.succeeded,
+                ..failed
+            },
+        };
+        self.repeat("topic undelete", undelete, || true).await;
+        self.clients.set_deleted(topic, false);
     }
 
     async fn reassign(&self, topic: Topic, replicas: usize, target: &str) -> bool {
@@ -185,23 +218,32 @@ impl Operator {
         if replicas < settings.min_isr {
             self.set_min_isr(topic, replicas).await;
         }
-        self.cluster.ask(&format!("topic reassign {topic} {target}")).await;
-        true
+        let is_done = self.administer(&format!("topic reassign {topic} {target}")).await;
+        self.clients
+            .topics
+            .borrow_mut()
+            .entry(topic)
+            .and_modify(|state| state.replicas = is_done.then_some(replicas));
+        is_done
     }
 
     async fn back_up_and_restore(&self, seconds: u64) -> bool {
         // An internal topic that is created after the backup would become a stray.
         pause(2000).await;
-        if !self.owes_administration()
-            || !self.clients.waits.open().iter().all(|wait| wait.need.topic().is_some())
-        {
+        let may_create_topic = self.clients.waits.open().iter().any(|wait| wait.need.topic().is_none());
+        if !self.owes_administration() || may_create_topic {
             return false;
         }
+        let partitions = async || self.look().await.ok().map(|partitions| partitions.len());
+        let backed_up = partitions().await;
         let folder = format!("{ROOT}/backups-{}", now().as_secs());
         if !self.run_on_etcd(&format!("meta backup {folder}")).await.succeeded {
             return false;
         }
         pause(seconds * 1000).await;
+        if partitions().await != backed_up {
+            return false;
+        }
         // After a restore, partitions wait for the brokers that are down.
         self.change_trouble(|trouble| trouble.etcd = !trouble.brokers.is_empty() || trouble.bucket);
         self.restore(&format!("{folder} --replace")).await.succeeded
@@ -247,13 +289,12 @@ fn creation(topic: Topic, settings: TopicSettings) -> String {
     let of_kind = match kind {
         TopicKind::Plain => "",
         TopicKind::LogAppendTime => "-c message.timestamp.type=LogAppendTime",
-        TopicKind::Compacted => {
-            "-c cleanup.policy=compact -c delete.retention.ms=20000 -c min.cleanable.dirty.ratio=0.1"
-        }
+        TopicKind::Compacted => "-c cleanup.policy=compact -c min.cleanable.dirty.ratio=0.1",
         TopicKind::Tiered => "-c remote.storage.enable=true -c local.retention.bytes=1",
     };
     format!(
         "topic create {topic} --if-not-exists -p 1 -r {replicas} -c min.insync.replicas={min_isr} \
-         -c internal.segment.bytes={segment_bytes} {of_kind}"
+         -c internal.segment.bytes={segment_bytes} -c delete.retention.ms={} {of_kind}",
+        TOMBSTONE_RETENTION.as_millis()
     )
 }

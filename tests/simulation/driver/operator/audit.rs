@@ -35,6 +35,8 @@ impl Operator {
             self.look().await.map_err(String::from).and_then(|_| self.check_internal_topics())
         })
         .await;
+        self.persist_in(async || self.check_replicas().await).await;
+        self.insist("cluster elect").await;
         self.were_several_down.set(false);
         self.persist_in(async || self.check_deliveries(&ends)).await;
         self.settle().await;
@@ -144,6 +146,19 @@ impl Operator {
         }
         check(ledger.borrow().read_whole(topic, &records, end));
         Ok(end)
+    }
+
+    /// Checks that each topic has as many replicas as the operator has asked for.
+    async fn check_replicas(&self) -> Result<(), String> {
+        self.look().await?;
+        for topic in self.clients.live_topics() {
+            let (asked, found) =
+                (self.clients.topic(topic).and_then(|state| state.replicas), self.replicas(topic));
+            if asked.is_some() && asked != found.as_ref().map(Vec::len) {
+                return Err(format!("{topic} has the replicas {found:?}, and not {asked:?}"));
+            }
+        }
+        Ok(())
     }
 
     /// Checks that the share group has got each record before these ends that is still there (rule G4).

@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use super::{Operator, REPLICAS};
 use crate::checker::Rule;
-use crate::clients::{Connections, Failure, Need, Partition, Wait};
+use crate::clients::{Connections, Failure, Need, Pace, Partition, REQUEST_TIMEOUT, Wait};
 use crate::history::{Accident, Broker, Topic, TopicKind};
 use crate::journal::{check, fail, now, pause};
 
@@ -20,21 +20,20 @@ impl Operator {
         let mut hidden_since = None;
         loop {
             pause(5000).await;
-            let trouble = self.trouble.borrow().clone();
-            self.cluster.check_exits(&if trouble.etcd {
-                self.cluster.brokers().collect()
-            } else {
-                trouble.brokers
-            });
-
+            self.cluster.check_exits();
             if !self.were_several_down.get() {
                 check(self.check_internal_topics().map_err(|text| Rule::TooFewReplicas.broken(text)));
             }
 
+            if self.clients.pace.get() == Pace::Held {
+                self.clients.waits.excuse(|_| true);
+                continue;
+            }
+            self.clients.waits.excuse(|need| !self.owes(need));
             let mut waits = self.clients.waits.open();
             waits.retain(|wait| wait.need.topic().is_none_or(|topic| self.clients.is_live(topic)));
-            let is_overdue = |wait: &&Wait| now() - wait.since.max(self.troubled_at.get()) > OUTAGE_MAX;
-            if let Some(wait) = waits.iter().filter(is_overdue).find(|wait| self.owes(wait.need)) {
+            let is_overdue = |wait: &&Wait| now() - wait.owed_since.max(self.troubled_at.get()) > OUTAGE_MAX;
+            if let Some(wait) = waits.iter().find(is_overdue) {
                 self.health().await;
                 fail(Rule::Unavailable.broken(wait));
             }
@@ -66,9 +65,10 @@ impl Operator {
         if !self.health().await.is_some_and(|health| health.healthy) {
             return None;
         }
+        // Health may have become good only a moment ago, and a client needs time to try again.
         let since = since.filter(|since| *since > wait.since).unwrap_or_else(now);
-        let still_waits = self.clients.waits.open().first().is_some_and(|first| first.since == wait.since);
-        if still_waits && now() - since > UNNOTICED_MAX {
+        let still_waits = self.clients.waits.open().iter().any(|open| open.since == wait.since);
+        if still_waits && now() - since > REQUEST_TIMEOUT {
             fail(Rule::HealthHidesFailure.broken(wait));
         }
         Some(since)
@@ -84,7 +84,7 @@ impl Operator {
         self.owes_administration()
             && match need {
                 Need::InternalTopics => true,
-                Need::Topic(topic) => self.owes_topic(topic),
+                Need::Topic(topic) => self.clients.is_live(topic) && self.owes_topic(topic),
                 Need::Transaction(_) => transactional.all(|topic| self.owes_transactions(topic)),
             }
     }
@@ -108,7 +108,11 @@ impl Operator {
     /// A leader that is cut off from the coordinators cannot serve transactions. It keeps its partition if it
     /// has only one follower, or if it can go on alone and a hand-over could lose records (rule L15).
     fn owes_transactions(&self, topic: Topic) -> bool {
-        let may_be_cut_off = matches!(*self.accident.borrow(), Some(Accident::Links { .. }));
+        let leader = self.clients.view.borrow().partitions.get(&topic.to_string()).and_then(|one| one.leader);
+        let may_be_cut_off = match (&*self.accident.borrow(), leader) {
+            (Some(Accident::Links { from, to, .. }), Some(leader)) => leader == *from || to.contains(&leader),
+            _ => false,
+        };
         let has_one_follower = self.replicas(topic).is_some_and(|replicas| replicas.len() < REPLICAS);
         let goes_on_alone = self.settings(topic).min_isr == 1
             && self.clients.topic(topic).is_some_and(|state| state.has_acks_1);

@@ -39,6 +39,7 @@ pub struct Operator {
     replicas_before: RefCell<BTreeMap<String, Partition>>,
     /// The task that starts the brokers which come late after an outage.
     late_start: Cell<Option<JoinHandle<()>>>,
+    was_disk_full: Cell<bool>,
     /// Whether health has reported lost records since the accident began.
     has_seen_loss: Cell<bool>,
 }
@@ -66,6 +67,7 @@ pub async fn play(history: &History, log_level: String) -> io::Result<()> {
         drained: RefCell::default(),
         replicas_before: RefCell::default(),
         late_start: Cell::default(),
+        was_disk_full: Cell::default(),
         has_seen_loss: Cell::default(),
     }));
 

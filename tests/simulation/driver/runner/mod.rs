@@ -89,21 +89,18 @@ impl Search {
     }
 
     fn histories(&self) -> io::Result<Vec<History>> {
-        /// A text counts as wrong if this many seeds for each wanted history do not have it.
-        const SEEDS_PER_HISTORY: usize = 2000;
+        /// The texts count as wrong if this many seeds in a row lack one of them.
+        const SKIPPED_MAX: usize = 50_000;
 
         let is_wanted = |history: &History| {
             let text = history.to_string();
             self.with.iter().all(|wanted| text.contains(wanted))
         };
-        let count = self.histories as usize;
-        let random = (self.from..).map(|seed| History::random(seed, self.rounds));
-        let wanted: Vec<History> =
-            random.take(count * SEEDS_PER_HISTORY).filter(is_wanted).take(count).collect();
-        if wanted.len() < count {
-            return Err(io::Error::other(format!("too few histories have all of {:?}", self.with)));
-        }
-        Ok(wanted)
+        let mut random = (self.from..).map(|seed| History::random(seed, self.rounds));
+        let wanted = (0..self.histories).map(|_| random.by_ref().take(SKIPPED_MAX).find(is_wanted));
+        wanted
+            .collect::<Option<_>>()
+            .ok_or_else(|| io::Error::other(format!("hardly a history has {:?}", self.with)))
     }
 
     fn repeat(&self, history: &History, core: usize, first: &mut Outcome) -> io::Result<()> {
@@ -169,9 +166,8 @@ impl Options {
         fs::create_dir_all(&self.results)?;
         fs::write(&file, format!("# {}\n{history}", violation.to_string().replace('\n', " ")))?;
         let steps = if shortens { history.to_string() } else { String::new() };
-        let program = self.sandbox.program.iter().map(|program| format!(" --program {}", program.display()));
         let command = format!("{} replay {}", std::env::args().next().unwrap_or_default(), file.display());
-        println!("FAILED {name}: {violation}\n{steps}to repeat: {command}{}", String::from_iter(program));
+        println!("FAILED {name}: {violation}\n{steps}to repeat: {command}{}", self.sandbox.options());
         Ok(())
     }
 }

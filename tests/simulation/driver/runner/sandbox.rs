@@ -40,11 +40,19 @@ pub struct Sandbox {
     #[arg(long)]
     pub program: Option<PathBuf>,
     /// The brokers' log.level. Another level may change the schedule
-    #[arg(long, default_value = "info")]
+    #[arg(long, default_value = "info", value_parser = ["info", "debug", "trace"])]
     pub log_level: String,
 }
 
 impl Sandbox {
+    /// The options with which this sandbox differs from the default one, each after a space.
+    pub fn options(&self) -> String {
+        let program = self.program.iter().map(|program| format!(" --program {}", program.display()));
+        program
+            .chain((self.log_level != "info").then(|| format!(" --log-level {}", self.log_level)))
+            .collect()
+    }
+
     /// Runs a history in new namespaces on one core, and copies the logs to a folder if one is given.
     pub fn run(&self, history: &History, core: usize, logs: Option<&Path>) -> io::Result<Outcome> {
         let mut command = Command::new("unshare");
