@@ -76,6 +76,20 @@ impl Planner {
         Some(plan)
     }
 
+    /// Whether the cleaner should look at a log that a coordinator replays before its next pause ends. Either
+    /// the active segment is to be rolled, or the segments that blocked the last plan have become stable.
+    /// Reads no file.
+    pub fn has_outgrown_replay(&self, log: &Arc<Log>) -> bool {
+        if !log.config_ref().cleanup_compact || !is_replayed(log) {
+            return false;
+        }
+        let blocked_until = self.with_remembered(log, |known| {
+            known.last_plan.as_ref().filter(|(.., plan)| plan.is_blocked).map(|(info, ..)| info.active_base)
+        });
+        log.active_bytes().is_some_and(|bytes| bytes >= choose::REPLAYED_SEGMENT_BYTES)
+            || blocked_until.is_some_and(|end| log.last_stable_offset().get() >= end)
+    }
+
     /// Makes the next plan for the log look at its segments again.
     pub fn forget_plan(&self, log: &Arc<Log>) {
         self.with_remembered(log, |known| known.last_plan = None);
@@ -124,14 +138,6 @@ impl Planner {
         }
         work(known)
     }
-}
-
-/// Whether the cleaner should look at this log before its next pause ends, because a coordinator replays the
-/// log and its active segment is to be rolled. Reads no file.
-pub fn has_outgrown_replay(log: &Log) -> bool {
-    log.config_ref().cleanup_compact
-        && is_replayed(log)
-        && log.active_bytes().is_some_and(|bytes| bytes >= choose::REPLAYED_SEGMENT_BYTES)
 }
 
 /// Whether a coordinator reads the whole log when it takes the partition over.

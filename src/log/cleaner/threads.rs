@@ -10,7 +10,6 @@ use ketcd_config::CleanerConfig;
 use parking_lot::Mutex;
 
 use super::control::{Control, DelayedLog};
-use super::planner;
 use super::run::Cleaned;
 use crate::background::io_threads::join;
 use crate::partition_log::{Log, LogTable};
@@ -61,9 +60,14 @@ impl Cleaner {
     /// Ends the cleaner's pause if one of these `logs` is replayed by a coordinator and has grown. A busy
     /// coordinator would write far more during a whole pause than its successor should replay.
     pub fn wake_if_needed(&self, logs: &[Arc<Log>]) {
-        if logs.iter().any(|log| planner::has_outgrown_replay(log)) {
+        if logs.iter().any(|log| self.is_needed_for(log)) {
             self.control.request_survey();
         }
+    }
+
+    /// Whether `log` should not wait for the end of the cleaner's pause.
+    pub fn is_needed_for(&self, log: &Arc<Log>) -> bool {
+        self.control.planner.has_outgrown_replay(log)
     }
 
     /// Aborts running cleanings, and starts no more.

@@ -219,6 +219,26 @@ fn log_that_a_coordinator_replays_is_rolled_early_and_other_logs_are_not() {
 }
 
 #[test]
+fn replayed_log_that_was_blocked_at_its_roll_ends_the_pause_of_the_cleaner_when_it_can_be_cleaned() {
+    let mut fixture = Fixture::new();
+    fixture.options.replayed_topics = &["offsets"];
+    fixture.reopen_logs();
+    let log = fixture.log_of("offsets", 0, large_segments());
+    let is_needed = || fixture.dirs().shared.cleaner.is_needed_for(&log);
+    super::transactions::data(&log, 5, 0, &[("other", Some("open"))]);
+    put_large(&log, 8, |_| "group".to_owned());
+    assert!(is_needed());
+    assert_eq!(next_topic(&fixture), None);
+    assert!(!is_needed());
+
+    super::transactions::marker(&log, 5, true);
+    log.update_high_watermark(log.log_end_offset());
+    assert!(is_needed());
+    assert_eq!(next_topic(&fixture).unwrap(), "offsets");
+    assert!(!is_needed());
+}
+
+#[test]
 fn cleaning_writes_only_the_segments_that_change() {
     let fixture = Fixture::new();
     let log = fixture.log(large_segments());
