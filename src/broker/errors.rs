@@ -177,6 +177,7 @@ const fn of_reassignment(error: &reassignment::ReassignmentError) -> ErrorCode {
         ReassignmentError::CatchingUp { .. }
         | ReassignmentError::TooFewInSync { .. }
         | ReassignmentError::NotChecked
+        | ReassignmentError::Restored
         | ReassignmentError::NoLeader => ErrorCode::InvalidReplicaAssignment,
         ReassignmentError::NotInProgress => ErrorCode::NoReassignmentInProgress,
     }

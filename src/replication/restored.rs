@@ -237,6 +237,13 @@ mod tests {
         world
     }
 
+    #[test]
+    fn reassignment_is_refused_until_the_election() {
+        let world = after_restore();
+        let begun = crate::reassignment::begin(world.image.at(topic(), 0), &[id(1), id(2)], 1);
+        assert_eq!(begun, Err(crate::reassignment::ReassignmentError::Restored));
+    }
+
     fn elected(world: &World, rules: ElectionRules, ends: &[(i32, i32, i64)]) -> Option<PartitionChange> {
         elect(world.image.at(topic(), 0), rules, &logs(ends))
     }

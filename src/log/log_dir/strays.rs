@@ -201,13 +201,21 @@ pub(crate) fn read_offset(volume: &Volume, stray: &str, kind: Checkpoint) -> std
 
 /// The extent of the log in a partition's directory.
 pub(crate) fn extent_on_disk(volume: &Arc<Volume>, directory: &str) -> std::io::Result<Extent> {
-    let newest = read_epochs(volume, directory)?.and_then(|epochs| epochs.last().map(|(epoch, _)| *epoch));
+    extent_before(volume, directory, i64::MAX)
+}
+
+/// The extent of the records before `end` in a partition's directory.
+pub(crate) fn extent_before(volume: &Arc<Volume>, directory: &str, end: i64) -> std::io::Result<Extent> {
+    let epochs = read_epochs(volume, directory)?.unwrap_or_default();
+    let newest = epochs.into_iter().rfind(|(_, start)| *start < end).map(|(epoch, _)| epoch);
     let mut extent = Extent { leader_epoch: LeaderEpoch(newest.unwrap_or(-1)), end: Offset::default() };
     let bases = Listing::read(volume, directory)?.unwrap_or_default().bases;
-    let Some(base_offset) = bases.last().copied() else { return Ok(extent) };
+    let Some(base_offset) = bases.into_iter().rfind(|base| *base < end) else { return Ok(extent) };
     let map = map_segment(volume, directory, base_offset)?;
     let found = scan(&map, ScanOptions::known(base_offset), |_, _| {})?;
-    extent.leader_epoch = extent.leader_epoch.max(found.epoch);
-    extent.end = offset(found.end.offset);
+    if found.end.offset <= end {
+        extent.leader_epoch = extent.leader_epoch.max(found.epoch);
+    }
+    extent.end = offset(found.end.offset.min(end));
     Ok(extent)
 }

@@ -47,6 +47,9 @@ pub enum ReassignmentError {
     /// The partition does not exist, or its topic is being deleted.
     #[error("the partition does not exist")]
     NoPartition,
+    /// The partition record comes from a backup of etcd, and only an election may change it (rule E13).
+    #[error("etcd was restored from a backup, and the partition must first get a leader: see `ketcd why`")]
+    Restored,
     /// There is nothing to cancel.
     #[error("No partition reassignment is in progress.")]
     NotInProgress,
@@ -102,7 +105,10 @@ struct Draft<'i> {
 
 impl<'i> Draft<'i> {
     fn new(at: PartitionRef<'i>, min_insync_replicas: usize) -> Result<Self, ReassignmentError> {
-        let before = at.found().ok_or(ReassignmentError::NoPartition)?.1;
+        let (topic, before) = at.found().ok_or(ReassignmentError::NoPartition)?;
+        if at.image.is_from_backup(topic, before) {
+            return Err(ReassignmentError::Restored);
+        }
         let state = before.clone();
         let preconditions = Vec::new();
         Ok(Self { at, before, state, min_insync_replicas, preconditions })

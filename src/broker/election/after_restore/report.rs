@@ -129,15 +129,16 @@ impl AfterRestore {
     }
 }
 
-/// `None` while the log may still grow, or is being recovered.
+/// `None` while the log may still grow, or is being recovered. Waits for the disk.
 fn settled_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
     let has_no_leader = matches!(partition.role(), Role::NotLeader { leader: None, .. });
-    let is_gone = matches!(partition.offline_state(), Some((OfflineReason::Gone, _)));
-    if is_gone {
-        Some(ComparedLog::OFFLINE)
-    } else if has_no_leader && partition.log().is_settled() {
-        compared_log(partition)
-    } else {
-        None
+    match partition.offline_state() {
+        Some((OfflineReason::Gone, _)) => Some(ComparedLog::OFFLINE),
+        // The log cannot be opened before the election has shown whether another replica has its end.
+        Some((OfflineReason::Shortened, _)) => {
+            Some(ComparedLog { extent: partition.log().extent_before_missing_end()?, may_lead: false })
+        }
+        _ if has_no_leader && partition.log().is_settled() => compared_log(partition),
+        _ => None,
     }
 }

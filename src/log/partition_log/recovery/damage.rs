@@ -15,6 +15,7 @@ use crate::error::{AppendError, Unusable};
 use crate::format::empty::empty_batches;
 use crate::format::file_names::SegmentFile;
 use crate::format::offset;
+use crate::log_dir::strays::{Extent, extent_before};
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::read_header;
 use crate::partition_log::writer_queue::{Closed, WriterState};
@@ -97,6 +98,13 @@ impl Log {
             })?;
         }
         Ok(())
+    }
+
+    /// How far the remaining records of a log reach that is [`Unusable::EndMissing`]. Returns `None` for any
+    /// other log, and if the files cannot be read. Waits for the disk.
+    pub fn extent_before_missing_end(&self) -> Option<Extent> {
+        let Unusable::EndMissing { end, .. } = self.damage()? else { return None };
+        extent_before(&self.log_dir().volume, &self.directory(), end.get()).ok()
     }
 
     /// Marks a log that has no files as [`Unusable::EndMissing`]. Call it if the log is known to have had
