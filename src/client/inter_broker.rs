@@ -150,7 +150,7 @@ impl BrokerConn {
             let groups = groups.iter().map(|group| all_topics.clone().with_group_id(group.group_id.clone()));
             let request = OffsetFetchRequest::default().with_groups(groups.collect());
 
-            let groups = self.call_at(&request, crate::OFFSETS_BY_NAME).await?.groups;
+            let groups = self.call(&request).await?.groups;
             // A share group has no committed offsets, and gets this error.
             let answers = [ErrorCode::None, ErrorCode::GroupIdNotFound].map(ErrorCode::code);
             if !groups.iter().all(|group| answers.contains(&group.error_code)) {

@@ -67,7 +67,7 @@ pub const WEB_UI_CLIENT_ID: &str = "ketcd-web-ui";
 pub const SOFTWARE_NAME: &str = "ketcd";
 
 /// The last version of OffsetCommit and OffsetFetch that has the names of topics, and not their ids.
-pub const OFFSETS_BY_NAME: i16 = 9;
+const OFFSETS_BY_NAME: i16 = 9;
 
 /// Kafka's error code for an unsupported version.
 const UNSUPPORTED_VERSION: i16 = 35;
@@ -324,9 +324,13 @@ impl BrokerConn {
         self.lacks_etcd
     }
 
-    /// The highest version of an API that both sides support.
+    /// The highest version of an API that both sides support. This client names the topics of committed
+    /// offsets, so it does not support the versions that need their ids.
     pub fn version_of<R: Request>(&self) -> Result<i16, ClientError> {
-        match self.versions.get(&R::KEY).map(|&(low, high)| (low, high.min(R::VERSIONS.max))) {
+        let of_offsets = [messages::OffsetCommitRequest::KEY, messages::OffsetFetchRequest::KEY];
+        let newest =
+            if of_offsets.contains(&R::KEY) { OFFSETS_BY_NAME.min(R::VERSIONS.max) } else { R::VERSIONS.max };
+        match self.versions.get(&R::KEY).map(|&(low, high)| (low, high.min(newest))) {
             Some((low, version)) if version >= low.max(R::VERSIONS.min) => Ok(version),
             _ => Err(ClientError::NotServed { address: Arc::clone(&self.address), api: apis::name(R::KEY) }),
         }

@@ -168,8 +168,7 @@ impl Cluster {
 
     async fn call<R: Request>(&mut self, broker: i32, request: &dyn Fn(i16) -> R) -> Outcome<R::Response> {
         let peer = self.broker(broker).await?;
-        // No other request to a coordinator has that many versions.
-        let version = peer.version_of::<R>()?.min(ketcd_client::OFFSETS_BY_NAME);
+        let version = peer.version_of::<R>()?;
         // The response to these requests comes only when the other members of the group have joined.
         let waits = R::KEY == JoinGroupRequest::KEY || R::KEY == SyncGroupRequest::KEY;
         let timeout = if waits { REBALANCE_MAX } else { peer.timeout() };

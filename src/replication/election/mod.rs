@@ -415,9 +415,10 @@ fn transfer(at: PartitionRef<'_>, transfer: LeaderTransfer<'_>) -> Option<Partit
     let (_, state) = at.found()?;
     let (leader, unchanged) = members::registered(image.brokers.get(&to)?);
     let min_isr = members::min_isr_of(min_insync_replicas, state);
-    // The new leader may have died without anybody knowing yet, so it must not become the only replica that
-    // can be elected. If it lives, it removes the old leader from the ISR.
-    let leaving = leaving.filter(|_| state.isr.len() > 2 || min_isr > 1);
+    // The new leader may be dead although its lease has not expired yet. So the old leader leaves the ISR
+    // only if it stays in the ELR, or if a third replica is in the ISR. Otherwise the new leader removes it.
+    let leaves_second_candidate = min_isr > 1 || state.isr.len() > 2;
+    let leaving = if leaves_second_candidate { leaving } else { None };
 
     let remains = |entry: &&ReplicaEntry| {
         Some(entry.id) != leaving
