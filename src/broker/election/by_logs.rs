@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ketcd_base::debug;
-use ketcd_base::types::{BrokerId, LeaderEpoch, Offset};
+use ketcd_base::types::BrokerId;
 use ketcd_client::reports::{LOGS, ProblemKind, RestoredLog};
 use ketcd_log::{Extent, Unusable};
 use ketcd_metadata::image::ClusterImage;
@@ -185,7 +185,7 @@ pub fn report(cx: &BrokerContext, partitions: &[PartitionId]) -> Vec<RestoredLog
 /// `None` if the election should wait for this log.
 fn log_for_election(partition: &Arc<Partition>) -> Option<ComparedLog> {
     match (partition.offline_state(), partition.log().damage()) {
-        (None, _) => compared_log(partition),
+        (None, _) => partition.compared_log(),
         // After a power failure, each replica may lack the end of its log. It goes on with the rest in a
         // moment.
         (
@@ -194,25 +194,6 @@ fn log_for_election(partition: &Arc<Partition>) -> Option<ComparedLog> {
         ) => None,
         (Some(_), _) => Some(ComparedLog::OFFLINE),
     }
-}
-
-/// How far the intact records of a replica reach; `None` until its log is recovered.
-pub(super) fn compared_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
-    let log = partition.log();
-    if !log.is_ready() {
-        return None;
-    }
-
-    let damaged = log.holes().first().and_then(|hole| Offset::new(hole.offsets.start));
-    let leader_epoch = match damaged {
-        Some(from) => Offset::new(from.get() - 1).and_then(|last| log.epoch_of(last)),
-        None => log.latest_epoch(),
-    };
-    let extent = Extent {
-        leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)),
-        end: damaged.unwrap_or_else(|| log.log_end_offset()),
-    };
-    Some(ComparedLog { extent, may_lead: partition.offline_state().is_none() })
 }
 
 pub(super) const fn restored_log(id: PartitionId, log: ComparedLog) -> RestoredLog {

@@ -207,7 +207,10 @@ pub(crate) fn extent_on_disk(volume: &Arc<Volume>, directory: &str) -> std::io::
 /// The extent of the records before `end` in a partition's directory.
 pub(crate) fn extent_before(volume: &Arc<Volume>, directory: &str, end: i64) -> std::io::Result<Extent> {
     let epochs = read_epochs(volume, directory)?.unwrap_or_default();
-    let newest = epochs.into_iter().rfind(|(_, start)| *start < end).map(|(epoch, _)| epoch);
+    // The deletion of old records moves the start of their last epoch to the start of the log.
+    let of_deleted_records = epochs.first().filter(|(_, start)| *start == end && end > 0);
+    let newest = epochs.iter().rfind(|(_, start)| *start < end).or(of_deleted_records);
+    let newest = newest.map(|(epoch, _)| *epoch);
     let mut extent = Extent { leader_epoch: LeaderEpoch(newest.unwrap_or(-1)), end: Offset::default() };
     let bases = Listing::read(volume, directory)?.unwrap_or_default().bases;
     let Some(base_offset) = bases.into_iter().rfind(|base| *base < end) else { return Ok(extent) };

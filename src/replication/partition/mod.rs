@@ -16,10 +16,12 @@
 //! | `transition.rs`, `producer_queue.rs` | requests that wait for a role to begin |
 //! | `leading.rs`, `following.rs`, `reading.rs` | the work of a leader and of a follower; consumers' reads |
 //! | `offline.rs`, `full.rs`, `losses.rs` | replicas with a failed disk, a full disk or lost records |
+//! | `compared.rs` | the report for an election that compares logs |
 //! | `tiered.rs`, `backup.rs` | partitions that have records in the bucket of tiered storage |
 //! | `mirror.rs` | the log start offset of a mirror |
 
 mod backup;
+mod compared;
 mod error;
 mod following;
 mod full;

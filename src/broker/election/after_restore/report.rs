@@ -13,7 +13,7 @@ use ketcd_replication::{OfflineReason, Partition, Role};
 
 use super::AfterRestore;
 use crate::context::partitions::PartitionId;
-use crate::election::by_logs::{add_report, compared_log, restored_log};
+use crate::election::by_logs::{add_report, restored_log};
 
 /// The reports of the brokers that have responded.
 #[derive(Debug, Default)]
@@ -138,7 +138,7 @@ fn settled_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
         Some((OfflineReason::Shortened, _)) => {
             Some(ComparedLog { extent: partition.log().extent_before_missing_end()?, may_lead: false })
         }
-        _ if has_no_leader && partition.log().is_settled() => compared_log(partition),
+        _ if has_no_leader && partition.log().is_settled() => partition.compared_log(),
         _ => None,
     }
 }

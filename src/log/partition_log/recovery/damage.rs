@@ -100,11 +100,13 @@ impl Log {
         Ok(())
     }
 
-    /// How far the remaining records of a log reach that is [`Unusable::EndMissing`]. Returns `None` for any
-    /// other log, and if the files cannot be read. Waits for the disk.
+    /// How far the remaining records of a log reach that is [`Unusable::EndMissing`]. Without any, the log
+    /// still reaches its start offset. Returns `None` for any other log, and if the files cannot be read.
+    /// Waits for the disk.
     pub fn extent_before_missing_end(&self) -> Option<Extent> {
         let Unusable::EndMissing { end, .. } = self.damage()? else { return None };
-        extent_before(&self.log_dir().volume, &self.directory(), end.get()).ok()
+        let found = extent_before(&self.log_dir().volume, &self.directory(), end.get()).ok()?;
+        Some(Extent { end, ..found })
     }
 
     /// Marks a log that has no files as [`Unusable::EndMissing`]. Call it if the log is known to have had

@@ -10,7 +10,7 @@ use crate::format::empty::empty_batch;
 use crate::partition_log::recovery::repair;
 use crate::segment::raw_batches::STORED_LAST;
 use crate::testing::*;
-use crate::{Log, Missing, Unusable};
+use crate::{Extent, Log, Missing, Unusable};
 
 const LOG: &str = "00000000000000000000.log";
 
@@ -99,6 +99,30 @@ fn log_that_ends_below_its_high_watermark_is_offline_until_damage_is_accepted() 
     let log = fixture.log(config());
     log.ready().wait_blocking().unwrap();
     assert_eq!(log.log_end_offset(), at(8), "the accepted end is on the disk");
+}
+
+#[test]
+fn log_without_its_end_reaches_its_start_offset_even_if_no_record_is_left() {
+    // The records before `start` are deleted, and those from `lost` on are lost.
+    for (start, lost) in [(4, 7), (4, 4), (7, 4), (4, 0)] {
+        let mut fixture = Fixture::new();
+        let (log, ends) = committed(&fixture);
+        let leader_epoch = log.latest_epoch().unwrap();
+        log.delete_records_before(at(start), "a test").wait_blocking().unwrap();
+        fixture.dirs().housekeep();
+        drop(log);
+        fixture.crash();
+        match lost {
+            0 => fs::remove_file(fixture.file(LOG)).unwrap(),
+            _ => zero(&fixture, ends[lost as usize - 1]),
+        }
+
+        fixture.open();
+        let log = fixture.log(config());
+        log.ready().wait_blocking().unwrap_err();
+        let expected = Extent { leader_epoch, end: at(start.max(lost)) };
+        assert_eq!(log.extent_before_missing_end(), Some(expected), "{start}, {lost}");
+    }
 }
 
 #[test]

@@ -10,9 +10,9 @@ use std::sync::mpsc;
 use futures_util::future::BoxFuture;
 use ketcd_base::types::{MaybeFuture, Producer, ProducerEpoch, ProducerId, TopicName};
 use ketcd_log::testing::{Fixture, NOW, at, batch, config, hold_recoveries, idempotent};
-use ketcd_log::{AppendOptions, Origin};
+use ketcd_log::{AppendOptions, Extent, Origin};
 use ketcd_protocol::records::marker::EndMarker;
-use support::in_time;
+use support::{FileFault, in_time};
 
 use super::*;
 use crate::OfflineReason;
@@ -202,6 +202,19 @@ fn leadership_ends_with_its_registration_if_etcd_has_forgotten_the_leader_epoch(
     leader.world.restarts(1, true);
     leader.apply();
     assert!(matches!(leader.partition.role(), Role::NotLeader { leader: None, .. }));
+}
+
+#[test]
+fn log_whose_first_record_is_damaged_is_compared_by_its_start() {
+    let replica = Replica::leading(&[1]);
+    let log = replica.partition.log();
+    replica.append(100).wait_blocking().unwrap();
+    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
+    FileFault::FlippedBeforeEnd(1).apply(&replica.fixture.file("00000000000000000000.log"));
+    log.check_offsets(1..2).wait_blocking().unwrap();
+
+    let expected = Extent { leader_epoch: replica.partition.role().epoch(), end: at(1) };
+    assert_eq!(replica.partition.compared_log().unwrap().extent, expected);
 }
 
 #[test]
