@@ -21,6 +21,13 @@ pub struct Reassignment {
     pub total_bytes: Option<u64>,
 }
 
+impl Reassignment {
+    /// The replicas that the partition will have when the move has ended.
+    pub fn goal(&self) -> Vec<i32> {
+        self.replicas.iter().copied().filter(|id| !self.removing.contains(id)).collect()
+    }
+}
+
 /// The reassignments in progress: of one topic, or of all.
 pub async fn running(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<Reassignment>> {
     let mut of = None;

@@ -127,11 +127,14 @@ pub async fn run(args: ReassignArgs) -> Outcome {
     }
 }
 
-/// The partitions whose replicas change.
+/// The partitions whose replicas change, or whose running move gets another goal.
 async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outcome<Vec<Move>> {
     let partitions = cluster.topic(topic).await?.partitions;
     let current: BTreeMap<i32, Vec<i32>> =
         partitions.iter().map(|one| (one.partition_index, broker_ids(&one.replica_nodes))).collect();
+    let mut goals = current.clone();
+    goals.extend(running(cluster, Some(topic)).await?.iter().map(|one| (one.partition, one.goal())));
+
     let target: BTreeMap<i32, Vec<i32>> = if args.partitions.is_empty() {
         let mut candidates = Candidate::all_in(&cluster.metadata, &mut cluster.first).await;
         candidates.retain(|broker| args.brokers.is_empty() || args.brokers.contains(&broker.id));
@@ -146,7 +149,9 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
             candidates = Candidate::enough_for(factor, &candidates, &current, &mut cluster.first).await;
         }
         let unhealthy = Unhealthy::of(topic, &mut cluster.first).await?;
-        replicas::place_keeping_healthy(&current, &candidates, args.replication_factor, &unhealthy)
+        // A partition that moves has more replicas than its replication factor, which must stay.
+        let kept = if args.replication_factor.is_some() { &current } else { &goals };
+        replicas::place_keeping_healthy(kept, &candidates, args.replication_factor, &unhealthy)
             .map_err(Error::invalid)?
     } else {
         args.partitions.iter().cloned().collect()
@@ -155,7 +160,7 @@ async fn moves(cluster: &mut Cluster, topic: &str, args: &ReassignArgs) -> Outco
         let from = current.get(&partition).cloned().unwrap_or_default();
         Move { topic: topic.to_owned(), partition, from, to }
     });
-    Ok(moves.filter(|one| one.from != one.to).collect())
+    Ok(moves.filter(|one| one.from != one.to || goals.get(&one.partition) != Some(&one.to)).collect())
 }
 
 /// Warns if the new replication factor tolerates no failed replica. A user who may not read the topic's

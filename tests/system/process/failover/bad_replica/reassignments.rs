@@ -2,10 +2,11 @@
 
 use std::fs;
 
-use harness::program::ketcd;
+use harness::program::{self, ketcd};
 use harness::{client, directory, eventually};
 use ketcd::client::messages::ElectLeadersRequest;
 use ketcd::client::messages::elect_leaders_request::TopicPartitions;
+use serde_json::json;
 
 use super::{Brokers, RECORDS, consume, value_of};
 
@@ -67,6 +68,25 @@ async fn fewer_replicas_wait_for_the_dead_one_that_they_keep() {
     brokers.until_replicas_are(&[1, 3]).await;
     assert!(brokers.stop(1).success());
     brokers.until_consumed(&Vec::from_iter(0..=last)).await;
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn reassignment_gives_a_running_move_another_goal() {
+    let Some(mut brokers) = Brokers::filled(&[1, 2], &[]).await else { return };
+    brokers.kill(3);
+    let bootstrap = brokers.bootstrap(1);
+    let reassign = |options: &[&str]| {
+        let command = ["topic", "reassign", "t", "-o", "json", "-b", &bootstrap];
+        program::run(&[&command, options].concat()).json()[0]["to"].clone()
+    };
+    assert_eq!(reassign(&["0=1,3"]), json!([1, 3]));
+    brokers.until_replicas_are(&[1, 3, 2]).await;
+
+    assert_eq!(reassign(&["--brokers", "1,2", "--dry-run"]), json!([1, 2]));
+    assert_eq!(reassign(&["0=1,3,2"]), json!([1, 3, 2]));
+    brokers.restart(3).await;
+    brokers.until_command("topic reassign t --wait", 0, "").await;
+    assert_eq!(brokers.view("t").await.partitions[&0].replicas, [1, 3, 2]);
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]
