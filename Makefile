@@ -42,7 +42,7 @@ test-all: build-needs ## Run the lints and all tests, with all clients and serve
 	@$(SETUP)/beside-lints.sh make --keep-going etcd peers test ALSO=long simulation-smoke image-sources apt-locks dist-script
 
 release-check: ## Run all that a release must pass, but not again what has passed on this commit (takes hours)
-	@$(SETUP)/release-check.sh test-all simulation kafka-suite seeded upgrades links chaos operators kubernetes portable macos packages image release-scripts release
+	@$(SETUP)/release-check.sh test-all simulation simulation-proof kafka-suite seeded upgrades links chaos kubernetes portable macos packages image release-scripts release
 
 unit: build-needs ## Run the unit tests; CRATE=log compiles only those of one crate, and ONLY=text runs those with that text in their name
 ifeq ($(CRATE)$(ONLY),)
@@ -52,7 +52,7 @@ else
 endif
 
 simulation: build-needs ## Run the program in HISTORIES=n (500) simulated histories from the seed FROM=m, or in FILE=path (see tests/simulation)
-	@HISTORIES='$(HISTORIES)' FROM='$(FROM)' WITH='$(WITH)' FILE='$(FILE)' EARLIER='$(EARLIER)' $(SETUP)/simulation.sh
+	@HISTORIES='$(HISTORIES)' FROM='$(FROM)' WITH='$(WITH)' FILE='$(FILE)' EARLIER='$(EARLIER)' BUG='$(BUG)' $(SETUP)/simulation.sh
 
 sim: build-needs ## Simulate the state machines of a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \

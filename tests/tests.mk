@@ -7,7 +7,7 @@ NEW_SEED := export KETCD_SEED=$${KETCD_SEED:-$$RANDOM$$RANDOM}; echo "KETCD_SEED
 
 .PHONY: broker metadata process clients cluster tiered lint-scripts actionlint deny image-sources apt-locks dist-script properties
 .PHONY: fuzz-smoke fuzz steps torture hostile scale browser pictures groups-long applications chaos links
-.PHONY: bank operators seeded instructions simulation-smoke sim-transactions sim-tiering sim-bugs kubernetes arm portable
+.PHONY: bank operators seeded instructions simulation-smoke simulation-proof sim-transactions sim-tiering sim-bugs kubernetes arm portable
 .PHONY: kafka-suite macos upgrades record-release real-size peers smoke-peers etcd
 
 # --- The sets of `make test-all`
@@ -161,12 +161,10 @@ bank:
 	KETCD_CHAOS_FLIPS=$${KETCD_CHAOS_FLIPS:-4} KETCD_CHAOS_DISKS=$${KETCD_CHAOS_DISKS:-2} KETCD_CHAOS_STORE=$${KETCD_CHAOS_STORE:-0} \
 	KETCD_CHAOS_NAMES=$${KETCD_CHAOS_NAMES:-1} KETCD_CHAOS_RECORDS=$${KETCD_CHAOS_RECORDS:-100000} $(MAKE) chaos
 
-# Test HISTORIES=n (200) histories of a random operator who meets accidents and restores backups; KETCD_SEED repeats a run.
+# Test an operator who meets accidents and restores backups.
 operators: build-needs etcd
-	@$(SETUP)/s3.sh
-	@$(SETUP)/faketime.sh
-	@$(NEW_SEED); \
-	KETCD_HISTORIES=$${HISTORIES:-200} $(CARGO) test --locked --test system -- operators::
+	@for peer in s3 faketime; do $(SETUP)/$$peer.sh || exit 1; done
+	$(CARGO) test --locked --test system -- operators::
 
 # Test that the cluster tests detect brokers with one guard disabled.
 seeded: build-needs etcd
@@ -183,6 +181,10 @@ instructions: build-needs
 # Run the tests of the simulation itself, the histories of past faults, and a few random ones, with the program of `make test`.
 simulation-smoke: build-needs
 	@$(SETUP)/simulation.sh smoke
+
+# Test that the simulation still finds the faults of 0.6.0 and 0.7.0, and that the release after each one has mended them.
+simulation-proof: build-needs
+	@$(SETUP)/simulation.sh proof
 
 # Simulate transactions, with the variables of sim.
 sim-transactions: build-needs

@@ -2,6 +2,7 @@
 # Builds and runs the simulation of the whole program. tests/simulation/README.md names the variables.
 #   simulation.sh          `make simulation`
 #   simulation.sh smoke    `make simulation-smoke`
+#   simulation.sh proof    `make simulation-proof`
 # shellcheck source=tests/setup/lib.sh
 . "$(dirname "$0")/lib.sh"
 cd "$repository" || exit
@@ -20,14 +21,23 @@ smoke() {
     "$target/debug/simulation" search "${results[@]}" --histories 4 --rounds 1 --shorten 0 --compare
 }
 
-full() {
+build_release() {
     has_simulation || die "the simulation needs Linux on x86-64"
     need_package ip iproute2
-    "$cargo" build --locked --release -p ketcd -p simulation -p scheduler
-    local options=("${results[@]}") files
+    "$cargo" build --locked --release -p ketcd -p simulation -p scheduler "$@"
+}
+
+# Builds the program of an earlier commit, and prints its path.
+earlier_program() {
+    PROFILE=release tests/setup/earlier.sh "$1" >&2 && PROFILE=release tests/setup/earlier.sh "$1" --where
+}
+
+full() {
+    build_release ${BUG:+--features seeded-bugs}
+    local options=("${results[@]}" ${BUG:+--bug "$BUG"}) files program
     if [ -n "${EARLIER:-}" ]; then
-        PROFILE=release tests/setup/earlier.sh "$EARLIER"
-        options+=(--program "$(PROFILE=release tests/setup/earlier.sh "$EARLIER" --where)")
+        program=$(earlier_program "$EARLIER")
+        options+=(--program "$program")
     fi
     if [ -n "${FILE:-}" ]; then
         read -ra files <<<"$FILE"
@@ -37,4 +47,29 @@ full() {
     fi
 }
 
-if [ "${1:-}" = smoke ]; then smoke; else full; fi
+# prove VERSION FAULTY MENDED: each history of that release must break the rule in its first line on the first program, and pass on the second.
+prove() {
+    local histories=(tests/simulation/earlier/"$1"/*.history) history rule said
+    for history in "${histories[@]}"; do
+        rule=$(sed -n '1s/^# \([A-Za-z]*\):.*/\1/p' "$history")
+        said=$("$target/release/simulation" replay "${results[@]}" --program "$2" --seeds 20 "$history") || true
+        echo "$1 $said"
+        [[ $said = *": $rule: "* ]] || fail "$history does not break the rule $rule on $1"
+    done
+    "$target/release/simulation" replay "${results[@]}" --program "$3" --seeds 3 "${histories[@]}"
+}
+
+proof() {
+    build_release
+    local versions=tests/integration/released/versions of_0_6 of_0_7
+    of_0_6=$(earlier_program "$(cat $versions/0.6.0/commit)")
+    of_0_7=$(earlier_program "$(cat $versions/0.7.0/commit)")
+    prove 0.6.0 "$of_0_6" "$of_0_7"
+    prove 0.7.0 "$of_0_7" "$target/release/ketcd"
+}
+
+case ${1:-} in
+smoke) smoke ;;
+proof) proof ;;
+*) full ;;
+esac

@@ -20,11 +20,13 @@ mod journal;
 mod operator;
 mod runner;
 
-use std::io;
+use std::io::{self, Write as _};
 use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
+use cluster::BrokerOptions;
+use history::History;
 use runner::sandbox::{HISTORY, Sandbox};
 
 #[derive(Debug, Parser)]
@@ -34,6 +36,13 @@ enum Role {
     Search(runner::Search),
     /// Run histories from files, and keep their logs
     Replay(runner::Replay),
+    /// Print the history of a seed, without running it
+    Print {
+        seed: u64,
+        /// How many accidents the history has
+        #[arg(long, default_value_t = runner::ROUNDS)]
+        rounds: usize,
+    },
     #[command(hide = true)]
     Keep {
         #[arg(long)]
@@ -42,15 +51,18 @@ enum Role {
         sandbox: Sandbox,
     },
     #[command(hide = true)]
-    Drive(Sandbox),
+    Drive(BrokerOptions),
 }
 
 fn main() -> ExitCode {
     let passed = match Role::parse() {
         Role::Search(search) => search.run(),
         Role::Replay(replay) => replay.run(),
+        Role::Print { seed, rounds } => {
+            write!(io::stdout(), "{}", History::random(seed, rounds)).map(|()| true)
+        }
         Role::Keep { logs, sandbox } => sandbox.keep(logs).map(|()| true),
-        Role::Drive(sandbox) => drive(sandbox.log_level),
+        Role::Drive(options) => drive(options),
     };
     match passed {
         Ok(passed) => ExitCode::from(u8::from(!passed)),
@@ -61,12 +73,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn drive(log_level: String) -> io::Result<bool> {
+fn drive(options: BrokerOptions) -> io::Result<bool> {
     // tokio would go on without a client that has panicked.
     std::panic::set_hook(Box::new(|panic| journal::fail(checker::Rule::SimulationFails.broken(panic))));
     world::attach();
     let history = std::fs::read_to_string(HISTORY)?.parse().map_err(io::Error::other)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    tokio::task::LocalSet::new().block_on(&runtime, operator::play(&history, log_level))?;
+    tokio::task::LocalSet::new().block_on(&runtime, operator::play(&history, options))?;
     journal::finish(None)
 }

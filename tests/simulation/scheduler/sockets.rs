@@ -44,7 +44,7 @@ fn route(wanted: SocketAddrV4) -> SocketAddrV4 {
     let to = world::machine_at(*wanted.ip()).filter(|to| has_relay && from != CLIENTS && *to != from);
     let Some(to) = to else { return wanted };
 
-    if machines[from].loses_packets_to[to] || machines[to].loses_packets_to[from] {
+    if machines[from].cannot_connect_to[to] {
         return SocketAddrV4::new(world::address(CLIENTS), SILENT_PORT);
     }
     // A port without a listener must refuse the connection, because brokers notice a crash by that.

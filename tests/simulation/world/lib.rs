@@ -75,8 +75,8 @@ pub struct Process {
     pub life: Life,
     pub id: libc::pid_t,
     pub machine: usize,
-    /// A paused process gets no turns.
-    pub is_paused: bool,
+    /// The process gets no turns before this time.
+    pub paused_until: i64,
     /// The signal that the process raises in its next turn, or 0.
     pub signal: i32,
     /// The process is killed before the file operation that brings this count to 0.

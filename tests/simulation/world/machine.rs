@@ -35,8 +35,8 @@ pub struct Machine {
     pub disk: Volume,
     /// The number of connections that the machine has opened, from which each gets its port.
     pub connections: u32,
-    /// Whether packets from this machine to each other machine are lost.
-    pub loses_packets_to: [bool; MACHINES_MAX],
+    /// Whether this machine's attempts to connect to each other machine get no answer.
+    pub cannot_connect_to: [bool; MACHINES_MAX],
 }
 
 /// How a disk or the bucket responds.

@@ -160,7 +160,7 @@ impl World {
     /// Sends a signal to a process. None of its threads goes on before the signal is raised.
     pub fn signal(&mut self, process: usize, signal: i32) {
         self.processes[process].signal = signal;
-        self.processes[process].is_paused = false;
+        self.processes[process].paused_until = 0;
         // Each caller of `wait` copes with a wait that ends early.
         self.wake(1, |thread| thread.process == process);
     }
@@ -208,9 +208,9 @@ impl World {
         let random = self.draw() as usize;
         let deadlines = || {
             let threads = self.threads[..self.threads_end].iter().enumerate();
-            let awake =
-                threads.filter(|(_, thread)| thread.is_used && !self.processes[thread.process].is_paused);
-            awake.map(|(number, thread)| (number, thread.deadline))
+            threads.filter(|(_, thread)| thread.is_used).map(|(number, thread)| {
+                (number, thread.deadline.max(self.processes[thread.process].paused_until))
+            })
         };
         let earliest = deadlines().map(|(_, deadline)| deadline).min().filter(|deadline| *deadline != NEVER);
         let now = earliest.expect("some thread waits with a time limit").max(self.now);

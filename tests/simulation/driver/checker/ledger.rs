@@ -1,7 +1,6 @@
 //! The records that were sent, and the offsets at which they were acknowledged or read.
 
 use std::collections::{BTreeMap, BTreeSet};
-
 use std::time::Duration;
 
 use super::{Checked, Rule};
@@ -210,9 +209,13 @@ impl Ledger {
     /// Checks the keys with which a quick `read_committed` reader of a whole topic ends.
     pub fn read_whole(&self, topic: Topic, records: &BTreeMap<i64, RecordId>, end: i64) -> Checked {
         let log = &self.logs[&topic];
+        if !log.is_compacted || log.exposure.is_some() {
+            return Ok(());
+        }
+
         let latest: BTreeMap<usize, i64> =
             records.iter().map(|(offset, id)| (self.records[*id].content.key, *offset)).collect();
-        for (&offset, &id) in log.known.range(..end).filter(|_| log.is_compacted && log.exposure.is_none()) {
+        for (&offset, &id) in log.known.range(..end) {
             let Content { key, is_tombstone, transaction, .. } = self.records[id].content;
             if offset < log.trim_requested || self.is_committed(transaction) != Some(true) {
                 continue;

@@ -47,6 +47,12 @@ pub enum Rule {
     Crash,
     /// Clients were not served for a minute although enough replicas work.
     Unavailable,
+    /// Writes that have worked are refused, because a damaged replica has left the ISR for its repair.
+    RepairStopsWrites,
+    /// A preferred election has replaced an intact leader by a replica that health calls damaged.
+    DamagedReplicaElected,
+    /// A reassignment has removed a replica that was in sync, and has kept a dead one.
+    DeadReplicaKept,
     /// A command has failed for a minute although the cluster could serve it.
     CommandFails,
     /// A topic lacks replicas that it should have.

@@ -3,6 +3,7 @@
 mod connections;
 mod group;
 mod producer;
+mod purger;
 pub mod reader;
 mod share;
 mod transactions;
@@ -12,6 +13,7 @@ use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
 pub use connections::{Connections, Failure, Partition, REQUEST_TIMEOUT, View, name, succeeded};
+use producer::Writes;
 pub use producer::{OLD_PRODUCE, produce_request};
 pub use share::begin_at_earliest;
 use support::Random;
@@ -46,13 +48,24 @@ pub struct Clients {
 #[derive(Debug, Clone, Copy)]
 pub struct TopicState {
     pub settings: TopicSettings,
-    /// From the request to delete the topic until it is undeleted, clients leave it alone.
-    pub is_deleted: bool,
+    pub presence: Presence,
+    /// Whether the topic has ever been deleted or has vanished.
     pub was_deleted: bool,
     /// How many replicas the operator has asked for, unless a command has left that in doubt.
     pub replicas: Option<usize>,
     /// Whether a producer has sent records with `acks=1`.
     pub has_acks_1: bool,
+    pub writes: Writes,
+}
+
+/// Whether a topic exists. Clients use only live topics.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Presence {
+    Live,
+    /// The operator has asked to delete the topic, and has not undeleted it.
+    Deleted,
+    /// A backup without the topic was restored, and the operator has not adopted its logs.
+    Vanished,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,10 +101,11 @@ impl Clients {
             topic,
             TopicState {
                 settings,
-                is_deleted: false,
+                presence: Presence::Live,
                 was_deleted: false,
                 replicas: Some(settings.replicas),
                 has_acks_1: false,
+                writes: Writes::default(),
             },
         );
         detach(producer::idempotent(self, topic));
@@ -107,15 +121,19 @@ impl Clients {
     /// Starts a client, unless its topic was never created.
     pub fn start(&'static self, client: Client) {
         match client {
-            Client::Producer { topic, .. } | Client::SlowReader { topic, .. } | Client::ShareGroup(topic)
+            Client::Producer { topic, .. }
+            | Client::SlowReader { topic, .. }
+            | Client::Purger(topic)
+            | Client::ShareGroup(topic)
                 if self.topic(topic).is_none() => {}
             Client::Producer { topic, acks } => detach(producer::plain(self, topic, acks)),
             Client::SlowReader { topic, is_read_committed } => {
                 detach(reader::follow(self, topic, is_read_committed, 8_000))
             }
-            Client::Transactions { protocol, seconds, producers } => {
-                (0..producers).for_each(|_| detach(transactions::run(self, protocol, seconds)));
+            Client::Transactions { habits, producers } => {
+                (0..producers).for_each(|_| detach(transactions::run(self, habits)));
             }
+            Client::Purger(topic) => detach(purger::run(self, topic)),
             Client::ConsumerGroup => detach(group::run(self)),
             Client::ShareGroup(topic) => detach(share::run(self, topic)),
         }
@@ -127,12 +145,22 @@ impl Clients {
         }
     }
 
+    pub fn reread(&'static self) {
+        for topic in self.live_topics() {
+            detach(reader::reread(self, topic));
+        }
+    }
+
+    pub fn change_topic(&self, topic: Topic, change: impl FnOnce(&mut TopicState)) {
+        change(self.topics.borrow_mut().get_mut(&topic).expect("the topic was created"));
+    }
+
     pub fn topic(&self, topic: Topic) -> Option<TopicState> {
         self.topics.borrow().get(&topic).copied()
     }
 
     pub fn is_live(&self, topic: Topic) -> bool {
-        self.topic(topic).is_some_and(|state| !state.is_deleted)
+        self.topic(topic).is_some_and(|state| state.presence == Presence::Live)
     }
 
     /// Whether a topic has never been deleted, and has never lost its only copy.
@@ -141,7 +169,7 @@ impl Clients {
     }
 
     /// Whether no topic of this name has ever been deleted, so that no group can have earlier offsets for it.
-    fn is_only_topic_of_its_name(&self, topic: Topic) -> bool {
+    pub fn is_only_topic_of_its_name(&self, topic: Topic) -> bool {
         !self.topics.borrow().iter().any(|(other, state)| other.has_name_of(topic) && state.was_deleted)
     }
 
@@ -149,13 +177,15 @@ impl Clients {
         self.topics.borrow().keys().copied().filter(|topic| self.is_live(*topic)).collect()
     }
 
-    /// Notes that a topic may be deleted from now on, or is back. Its groups may have lost their offsets.
-    pub fn set_deleted(&self, topic: Topic, is_deleted: bool) {
-        if let Some(state) = self.topics.borrow_mut().get_mut(&topic) {
-            (state.is_deleted, state.was_deleted, state.replicas) = (is_deleted, true, None);
-        }
+    /// Notes that a topic may be gone from now on, or is back. Its groups may have lost their offsets.
+    pub fn set_presence(&self, topic: Topic, presence: Presence) {
+        self.change_topic(topic, |state| {
+            state.presence = presence;
+            state.was_deleted = true;
+            state.replicas = None;
+        });
         self.commits.borrow_mut().retain(|(other, _), _| *other != topic);
-        // An undeleted topic may begin with a lower leader epoch.
+        // A topic that is back may begin with a lower leader epoch.
         self.view
             .borrow_mut()
             .partitions

@@ -1,8 +1,11 @@
 //! The producers without transactions, and the batches of all producers.
 
+use std::time::Duration;
+
 use bytes::Bytes;
 use ketcd_client::messages::produce_request::{PartitionProduceData, TopicProduceData};
 use ketcd_client::messages::{ProduceRequest, TransactionalId};
+use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::transactions::InitProducerId;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 
@@ -22,6 +25,32 @@ pub struct Batch {
     created_ms: i64,
 }
 
+/// When the writes to a topic with `acks=all` have worked.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Writes {
+    /// When the last write was sent that has been acknowledged.
+    worked_at: Duration,
+    /// The value of `worked_at` when a write was last refused because too few replicas were in sync.
+    worked_before_refusal: Duration,
+}
+
+impl Writes {
+    /// Whether a write has worked after this time, and a later one has found too few replicas in sync.
+    pub fn have_stopped_since(self, time: Duration) -> bool {
+        self.worked_before_refusal > time
+    }
+
+    fn note(&mut self, sent_at: Duration, outcome: &Result<(), Failure>) {
+        match outcome {
+            Ok(()) => self.worked_at = self.worked_at.max(sent_at),
+            Err(Failure::Refused(ErrorCode::NotEnoughReplicas)) if sent_at > self.worked_at => {
+                self.worked_before_refusal = self.worked_at;
+            }
+            Err(_) => {}
+        }
+    }
+}
+
 impl Batch {
     /// One to three new records.
     pub fn new(
@@ -34,7 +63,8 @@ impl Batch {
         let mut add = |_| {
             let content = Content { transaction, ..content(clients, topic) };
             let id = clients.ledger.borrow_mut().send(topic, content);
-            let (key, value) = (content.key.to_string(), (!content.is_tombstone).then_some(&[b'v'; 40][..]));
+            let key = content.key.to_string();
+            let value = (!content.is_tombstone).then_some(&[b'v'; 40][..]);
             let label = label(id, key.as_bytes(), value);
             let record = NewRecord {
                 timestamp: created_ms,
@@ -57,9 +87,14 @@ impl Batch {
     /// Sends the batch once, and enters its acknowledgement in the ledger.
     pub async fn send(&self, connections: &mut Connections, version: i16) -> Result<(), Failure> {
         let (leader, _) = connections.leader(self.topic)?;
+        let sent_at = now();
         let response = connections.call(leader, &self.request, version).await?;
         let result = &response.responses[0].partition_responses[0];
-        succeeded(result.error_code)?;
+        let outcome = succeeded(result.error_code);
+        if self.request.acks == -1 {
+            connections.clients.change_topic(self.topic, |state| state.writes.note(sent_at, &outcome));
+        }
+        outcome?;
 
         self.check_time(connections.clients, result.log_append_time_ms);
         for (offset, id) in (result.base_offset..).zip(&self.ids).filter(|_| self.request.acks == -1) {
@@ -132,7 +167,7 @@ async fn send_new(connections: &mut Connections, topic: Topic, acks: i16) -> Res
     }
     let mut batch = Batch::new(connections.clients, topic, BatchBuilder::new(), None);
     batch.request.acks = acks;
-    connections.clients.topics.borrow_mut().entry(topic).and_modify(|state| state.has_acks_1 |= acks == 1);
+    connections.clients.change_topic(topic, |state| state.has_acks_1 |= acks == 1);
     batch.send(connections, OLD_PRODUCE).await
 }
 

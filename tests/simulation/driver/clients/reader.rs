@@ -22,21 +22,30 @@ pub const LATEST: i64 = -1;
 
 /// A position in a topic.
 pub struct Reader {
-    pub topic: Topic,
-    pub is_read_committed: bool,
+    topic: Topic,
+    is_read_committed: bool,
     pub position: i64,
+    /// The size of each fetch. A response that ends within a transaction needs the right list of aborted
+    /// transactions too.
+    most_bytes: i32,
 }
 
 impl Reader {
+    /// A reader at the start of a topic.
+    pub fn new(clients: &Clients, topic: Topic, is_read_committed: bool) -> Self {
+        let most_bytes = clients.random(|random| random.pick(&[2_000, 10_000, 1 << 20]));
+        Self { topic, is_read_committed, position: 0, most_bytes }
+    }
+
     /// Fetches once, lets the ledger check the response, and returns its records by their offsets.
     pub async fn poll(&mut self, connections: &mut Connections) -> Result<BTreeMap<i64, RecordId>, Failure> {
         let clients = connections.clients;
         let trimmed_before = clients.ledger.borrow().trimmed(self.topic);
-        let (from, is_read_committed) = (self.position, self.is_read_committed);
+        let Self { position: from, is_read_committed, .. } = *self;
         let mut read = Read { from, next: from, is_read_committed, trimmed_before, ..Read::default() };
 
         let (leader, partition) = connections.leader(self.topic)?;
-        let response = connections.call(leader, &self.request(clients, &partition), 13).await?;
+        let response = connections.call(leader, &self.request(&partition), 13).await?;
         succeeded(response.error_code)?;
         let fetched = &response.responses[0].partitions[0];
         match succeeded(fetched.error_code) {
@@ -59,13 +68,11 @@ impl Reader {
         Ok(read.records)
     }
 
-    fn request(&self, clients: &Clients, partition: &Partition) -> FetchRequest {
-        // A response that ends within a transaction needs the right list of aborted transactions too.
-        let most_bytes = clients.random(|random| random.pick(&[1_000, 10_000, 1 << 20]));
+    fn request(&self, partition: &Partition) -> FetchRequest {
         let wanted = FetchPartition::default()
             .with_current_leader_epoch(partition.epoch)
             .with_fetch_offset(self.position)
-            .with_partition_max_bytes(most_bytes);
+            .with_partition_max_bytes(self.most_bytes);
         FetchRequest::default()
             .with_max_wait_ms(500)
             .with_min_bytes(1)
@@ -97,12 +104,12 @@ impl Reader {
 /// Reads a topic for ever, with a pause of `pause_ms` on average after each fetch.
 pub async fn follow(clients: &'static Clients, topic: Topic, is_read_committed: bool, pause_ms: u64) {
     let mut connections = Connections::new(clients);
-    let mut reader = Reader { topic, is_read_committed, position: 0 };
+    let mut reader = Reader::new(clients, topic, is_read_committed);
     loop {
         clients.await_cue(pause_ms).await;
         // The slower a reader is, the sooner it begins again.
         if clients.random(|random| random.below(60_000) < pause_ms) {
-            reader.position = 0;
+            reader = Reader::new(clients, topic, is_read_committed);
         }
         let poll = async |connections: &mut Connections| reader.poll(connections).await;
         match connections.persist("Fetch", Need::Topic(topic), poll).await {
@@ -113,6 +120,19 @@ pub async fn follow(clients: &'static Clients, topic: Topic, is_read_committed: 
             Err(failure) => fail(Rule::FatalError.broken(format!("a reader of {topic} has got {failure}"))),
         }
     }
+}
+
+/// Reads a topic from its start, until a fetch fails or gets no further.
+pub async fn reread(clients: &'static Clients, topic: Topic) -> Result<(), Failure> {
+    let mut connections = Connections::new(clients);
+    let mut reader = Reader::new(clients, topic, true);
+    let end = clients.ledger.borrow().latest(topic);
+    let mut reached = -1;
+    while (reached + 1..end).contains(&reader.position) && clients.is_live(topic) {
+        reached = reader.position;
+        reader.poll(&mut connections).await?;
+    }
+    Ok(())
 }
 
 pub async fn list_offset(

@@ -10,7 +10,7 @@ use ketcd_protocol::messages::share_group::ShareGroupHeartbeat;
 
 use super::connections::Coordinator;
 use super::waiting::{Need, Setback};
-use super::{Clients, Connections, Failure, succeeded};
+use super::{Clients, Connections, Failure, Pace, succeeded};
 use crate::checker::Deliveries;
 use crate::history::Topic;
 use crate::journal::{check, pause};
@@ -74,7 +74,10 @@ impl Session {
         let clients = self.connections.clients;
         let mut setback = Setback::default();
         loop {
-            clients.until_live(self.topic).await;
+            // A fetch returns one segment at most, and the audit should not wait long for a backlog.
+            if self.acquired.is_empty() || clients.pace.get() != Pace::Brisk {
+                clients.until_live(self.topic).await;
+            }
             match self.fetch().await {
                 Ok(()) => setback.end(),
                 Err(failure) => {

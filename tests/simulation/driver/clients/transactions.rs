@@ -18,12 +18,12 @@ use super::producer::{Batch, OLD_PRODUCE};
 use super::waiting::Setback;
 use super::{Clients, Connections, Failure, Need, Pace, succeeded};
 use crate::checker::TransactionId;
-use crate::history::{Protocol, Topic};
+use crate::history::{Habits, Protocol, Topic};
 use crate::journal::{check, note, now, pause};
 
 struct Transactions {
     connections: Connections,
-    protocol: Protocol,
+    habits: Habits,
     /// The transactional id, which is also the name of the group for the offsets.
     id: Arc<str>,
     producer: Producer,
@@ -32,24 +32,21 @@ struct Transactions {
     setback: Setback,
 }
 
-/// Runs transactions that last up to `seconds`. After a fatal error, a new producer fences the old one.
-///
-/// From time to time another transactional id takes over. Otherwise the next marker of the same producer
-/// would end a transaction that a replica has wrongly kept open.
-pub async fn run(clients: &'static Clients, protocol: Protocol, seconds: u64) {
+/// Runs transactions for ever. After a fatal error, a new producer fences the old one.
+pub async fn run(clients: &'static Clients, habits: Habits) {
     let mut connections = Connections::new(clients);
     loop {
         let number = clients.transactional_ids.replace(clients.transactional_ids.get() + 1);
-        let id = format!("{protocol:?}-{number}").to_lowercase().into();
+        let id = format!("{:?}-{number}", habits.protocol).to_lowercase().into();
         let mut transactions = Transactions {
             connections,
-            protocol,
+            habits,
             id,
             producer: NO_PRODUCER,
             sequences: BTreeMap::new(),
             setback: Setback::default(),
         };
-        while let Err(failure) = transactions.work(seconds).await {
+        while let Err(failure) = transactions.work().await {
             note(format_args!("the transactional producer {} has got {failure}", transactions.id));
             transactions.setback.note(
                 &clients.waits,
@@ -64,22 +61,27 @@ pub async fn run(clients: &'static Clients, protocol: Protocol, seconds: u64) {
 }
 
 impl Transactions {
-    async fn work(&mut self, seconds: u64) -> Result<(), Failure> {
+    /// Runs the transactions of one transactional id.
+    async fn work(&mut self) -> Result<(), Failure> {
         let clients = self.connections.clients;
         self.init().await?;
-        for _ in 0..clients.random(|random| random.pick(&[1, 1, 1, 2, 30])) {
-            clients.await_cue(200).await;
+        loop {
+            // Transactions that end at once need longer pauses, because they cost most of a history's time.
+            clients.await_cue(if clients.pace.get() == Pace::Usual { 200 } else { 2000 }).await;
             let mut topics = clients.live_topics();
             topics.retain(|topic| clients.topic(*topic).is_some_and(|state| state.settings.has_transactions));
             if topics.is_empty() {
                 pause(2000).await;
             } else {
-                let length = Duration::from_millis(clients.random(|random| random.below(seconds * 1000)));
+                let length = clients.random(|random| random.below(self.habits.seconds * 1000));
+                let length = Duration::from_millis(length);
                 self.transact(&topics, if self.setback.lasts() { now() } else { now() + length }).await?;
             }
             self.setback.end();
+            if !self.habits.keeps_id {
+                return Ok(());
+            }
         }
-        Ok(())
     }
 
     async fn init(&mut self) -> Result<(), Failure> {
@@ -113,7 +115,8 @@ impl Transactions {
         }
 
         let has_offset = clients.random(|random| random.chance(50));
-        let (topic, offset) = (topics[0], transaction as i64);
+        let topic = topics[0];
+        let offset = transaction as i64;
         if has_offset {
             self.send_offset(topic, offset).await?;
         }
@@ -129,7 +132,7 @@ impl Transactions {
     }
 
     async fn add_partition(&mut self, topic: Topic) -> Result<(), Failure> {
-        if self.protocol == Protocol::New {
+        if self.habits.protocol == Protocol::New {
             return Ok(());
         }
         let mut partitions = Partitions::default();
@@ -160,7 +163,7 @@ impl Transactions {
 
     async fn send_offset(&mut self, topic: Topic, offset: i64) -> Result<(), Failure> {
         let (id, producer) = (self.id.clone(), self.producer);
-        if self.protocol == Protocol::Old {
+        if self.habits.protocol == Protocol::Old {
             let request = AddOffsetsToTxn { id: id.clone(), producer, group: id.clone() };
             let add = async |connections: &mut Connections| {
                 succeeded(
@@ -202,7 +205,7 @@ impl Transactions {
         let next = self.connections.persist("EndTxn", Need::Transaction(None), end).await?;
         check(ledger.borrow_mut().decide(transaction, commits, || "EndTxn has succeeded".to_owned()));
 
-        if self.protocol == Protocol::New {
+        if self.habits.protocol == Protocol::New {
             self.producer = next;
             self.sequences.clear();
         }
@@ -210,6 +213,6 @@ impl Transactions {
     }
 
     fn version(&self, old: i16, new: i16) -> i16 {
-        if self.protocol == Protocol::Old { old } else { new }
+        if self.habits.protocol == Protocol::Old { old } else { new }
     }
 }

@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::{Command, ExitStatus};
+use std::process::ExitStatus;
 use std::time::Duration;
 
 pub use disk::Disk;
@@ -46,13 +46,35 @@ const SETTINGS: &[&str] = &[
     "remote.log.manager.task.interval.ms=5000",
 ];
 
+/// With these settings, a copy of a log takes seconds, and needs many fetches.
+const THROTTLE: &[&str] = &["follower.replication.throttled.rate=15000", "replica.fetch.max.bytes=4000"];
+
 pub struct Cluster {
     pub setup: Setup,
     pub relay: Relay,
     pub has_bucket: bool,
-    log_level: String,
+    options: BrokerOptions,
     running: RefCell<BTreeMap<usize, Process>>,
     commands: Cell<usize>,
+}
+
+/// How the brokers of all histories are run.
+#[derive(Debug, Clone, clap::Args)]
+pub struct BrokerOptions {
+    /// The brokers' log.level. Another level may change the schedule
+    #[arg(long, default_value = "info", value_parser = ["info", "debug", "trace"])]
+    log_level: String,
+    /// The mutation that disables a guard, in a program with the feature seeded-bugs
+    #[arg(long)]
+    bug: Option<String>,
+}
+
+impl BrokerOptions {
+    /// The arguments that choose these options.
+    pub fn arguments(&self) -> Vec<String> {
+        let level = (self.log_level != "info").then(|| format!("--log-level={}", self.log_level));
+        level.into_iter().chain(self.bug.as_ref().map(|bug| format!("--bug={bug}"))).collect()
+    }
 }
 
 /// What a command has done.
@@ -68,12 +90,12 @@ pub fn address(machine: usize) -> SocketAddr {
 }
 
 impl Cluster {
-    pub fn new(history: &History, log_level: String) -> Self {
+    pub fn new(history: &History, options: BrokerOptions) -> Self {
         Self {
             setup: history.setup,
             relay: Relay::default(),
             has_bucket: history.has_tiered_topic(),
-            log_level,
+            options,
             running: RefCell::default(),
             commands: Cell::new(0),
         }
@@ -112,12 +134,31 @@ impl Cluster {
         }
         note(format_args!("{} starts", name(machine)));
         writeln!(process::log(&name(machine)), "{START}").expect("the log has room");
-        let mut command = Command::new(PROGRAM);
+        let mut command = process::command(PROGRAM);
         command.arg("broker").stdout(process::log(&name(machine))).stderr(process::log(&name(machine)));
         for setting in self.settings(machine) {
             command.args(["--set", &setting]);
         }
-        self.running.borrow_mut().insert(machine, Process::start(machine, &mut command));
+        let bug = self.options.bug.as_deref().map(|bug| ("KETCD_SEEDED_BUG", bug));
+        self.running.borrow_mut().insert(machine, Process::start(machine, command.envs(bug)));
+    }
+
+    /// Starts all servers that do not run.
+    pub async fn start_all(&self) {
+        for machine in [ETCD].into_iter().chain(self.brokers()) {
+            // A broker gives up its start if it lacks etcd or its disk for a while.
+            if self.process(machine).is_some_and(|process| process.status().is_some()) {
+                self.stop([machine], libc::SIGKILL).await;
+            }
+            self.start(machine);
+        }
+    }
+
+    /// Gives a server no turns until this monotonic time, if it runs.
+    pub fn pause_until(&self, machine: usize, time: i64) {
+        if let Some(process) = self.process(machine) {
+            process.change(|process| process.paused_until = time);
+        }
     }
 
     /// Sends a signal to those of these servers that run, and waits for their end.
@@ -164,7 +205,7 @@ impl Cluster {
         let number = self.commands.replace(self.commands.get() + 1);
         let [printed, errors] = ["out", "err"].map(|stream| format!("{ROOT}/command-{number}.{stream}"));
         let create = |path| File::create(path).expect("a file for the output");
-        let mut command = Command::new(PROGRAM);
+        let mut command = process::command(PROGRAM);
         command.args(words.split_whitespace()).stdout(create(&printed)).stderr(create(&errors));
 
         let began = now();
@@ -202,9 +243,12 @@ impl Cluster {
         settings.extend(SETTINGS.iter().map(|setting| (*setting).to_owned()));
         settings.push(format!("node.id={machine}"));
         settings.push(format!("etcd.endpoints=http://{}", address(ETCD)));
-        settings.push(format!("log.level={}", self.log_level));
+        settings.push(format!("log.level={}", self.options.log_level));
         settings.extend(self.has_bucket.then(|| format!("remote.storage.url=file://{BUCKET}")));
         settings.extend(self.setup.syncs.then(|| "log.flush.interval.messages=1".to_owned()));
+        if self.setup.throttles {
+            settings.extend(THROTTLE.iter().map(|setting| (*setting).to_owned()));
+        }
         settings
     }
 }

@@ -15,11 +15,26 @@ use tokio::task::spawn_local;
 use world::{CLIENTS, MACHINES_MAX, RELAY_PORT, SILENT_PORT, World};
 
 use super::address;
-use crate::history::LinkFault;
+use crate::history::{LinkConnections, LinkFault};
 use crate::journal::{note, now, pause};
 
-/// The machine that sends, and the one that receives.
-type Direction = (usize, usize);
+/// One direction of the connections that one machine opens to another.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+struct Direction {
+    caller: usize,
+    server: usize,
+    is_to_server: bool,
+}
+
+impl Direction {
+    const fn both(caller: usize, server: usize) -> [Self; 2] {
+        [Self { caller, server, is_to_server: true }, Self { caller, server, is_to_server: false }]
+    }
+
+    const fn sender(self) -> usize {
+        if self.is_to_server { self.caller } else { self.server }
+    }
+}
 
 /// What happens to the bytes in one direction.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -53,25 +68,30 @@ impl Relay {
         Ok(())
     }
 
-    pub fn break_link(&self, from: usize, to: usize, fault: LinkFault) {
-        let both = [(from, to), (to, from)];
-        let (fault, directions) = match fault {
-            LinkFault::Cut => (Fault::Lost, &both[..]),
-            LinkFault::Outbound => (Fault::Lost, &both[..1]),
-            LinkFault::Inbound => (Fault::Lost, &both[1..]),
-            LinkFault::Proxy => (Fault::Held, &both[..]),
-            LinkFault::Slow => (Fault::Delayed, &both[..]),
-            LinkFault::Resets => (Fault::Reset, &both[..]),
+    pub fn break_link(&self, from: usize, to: usize, fault: LinkFault, connections: LinkConnections) {
+        let directions = match connections {
+            LinkConnections::All => [Direction::both(from, to), Direction::both(to, from)].concat(),
+            LinkConnections::Opened => Direction::both(from, to).into(),
+            LinkConnections::Accepted => Direction::both(to, from).into(),
         };
-        for &(from, to) in directions {
-            self.faults.borrow_mut().insert((from, to), fault);
-            world::with(|world| world.machines[from].loses_packets_to[to] = fault == Fault::Lost);
+        for direction in directions {
+            let fault = match fault {
+                LinkFault::Outbound if direction.sender() != from => continue,
+                LinkFault::Inbound if direction.sender() == from => continue,
+                LinkFault::Cut | LinkFault::Outbound | LinkFault::Inbound => Fault::Lost,
+                LinkFault::Proxy => Fault::Held,
+                LinkFault::Slow => Fault::Delayed,
+                LinkFault::Resets => Fault::Reset,
+            };
+            self.faults.borrow_mut().insert(direction, fault);
+            let Direction { caller, server, .. } = direction;
+            world::with(|world| world.machines[caller].cannot_connect_to[server] = fault == Fault::Lost);
         }
     }
 
     pub fn mend(&self) {
-        for (from, to) in self.faults.take().into_keys() {
-            world::with(|world| world.machines[from].loses_packets_to[to] = false);
+        for Direction { caller, server, .. } in self.faults.take().into_keys() {
+            world::with(|world| world.machines[caller].cannot_connect_to[server] = false);
         }
     }
 
@@ -82,19 +102,20 @@ impl Relay {
     async fn accept(&'static self, listener: TcpListener, to: usize) {
         while let Ok((caller, SocketAddr::V4(source))) = listener.accept().await {
             let from = world::machine_at(*source.ip()).expect("the caller is a machine");
-            spawn_local(self.connect(caller, (from, to)));
+            spawn_local(self.connect(caller, from, to));
         }
     }
 
     /// Serves one connection. An error on either side resets both.
-    async fn connect(&self, mut caller: TcpStream, (from, to): Direction) -> io::Result<()> {
+    async fn connect(&self, mut caller: TcpStream, from: usize, to: usize) -> io::Result<()> {
         let Ok(mut server) = TcpStream::connect(address(to)).await else { return caller.set_zero_linger() };
         caller.set_nodelay(true)?;
         server.set_nodelay(true)?;
 
         let ((requests, to_caller), (responses, to_server)) = (caller.split(), server.split());
-        let there = self.forward(requests, to_server, (from, to));
-        let back = self.forward(responses, to_caller, (to, from));
+        let [there, back] = Direction::both(from, to);
+        let there = self.forward(requests, to_server, there);
+        let back = self.forward(responses, to_caller, back);
         if try_join(there, back).await.is_err() {
             caller.set_zero_linger()?;
             server.set_zero_linger()?;
@@ -125,11 +146,7 @@ impl Relay {
                     if let Some(reset) = from.as_ref().take_error()?.filter(|_| fault == Fault::Lost) {
                         return Err(reset);
                     }
-                    let (sender, receiver) = direction;
-                    note(format_args!(
-                        "{} bytes from machine {sender} reach machine {receiver} late",
-                        bytes.len()
-                    ));
+                    note(format_args!("{} bytes arrive late: {direction:?}", bytes.len()));
                 }
             }
             if read? == 0 {

@@ -1,11 +1,15 @@
 //! The history that a seed stands for.
+//!
+//! A fault of ketcd usually needs several steps that concern the same replica, and independent choices would
+//! hardly ever bring them together. So each round has a *focus*: a topic and a broker that most of its steps
+//! name. Often that broker is first made the topic's leader.
 
 use support::{FileFault, Random};
 use world::ETCD;
 
 use super::{
-    Accident, Action, Broker, Client, History, LinkFault, Outage, Protocol, Setup, Step, Topic, TopicKind,
-    TopicSettings, name_of,
+    Accident, Action, Broker, Client, Habits, History, LinkConnections, LinkFault, Outage, Protocol, Setup,
+    Step, Topic, TopicKind, TopicSettings, name_of,
 };
 
 const HOUR: i64 = 3600;
@@ -16,7 +20,7 @@ type Maker<T> = fn(&mut Generator) -> T;
 
 /// The kinds of accidents, each with its weight.
 const ACCIDENTS: &[(usize, Maker<Accident>)] = &[
-    (3, |g| Accident::Killed(g.broker())),
+    (4, |g| Accident::Killed(g.broker())),
     (2, |g| Accident::KilledAtFileOperation { broker: g.broker(), nth: g.random.between(1, 200) as u32 }),
     (2, |g| Accident::Stopped(g.broker())),
     (2, |g| Accident::Paused(g.broker())),
@@ -30,14 +34,15 @@ const ACCIDENTS: &[(usize, Maker<Accident>)] = &[
     (2, |g| Accident::DiskHangs(g.broker())),
     (1, |g| Accident::DiskFails(g.broker())),
     (2, |g| Accident::DiskEmptied { broker: g.broker(), outage: g.outage() }),
-    (2, |g| Accident::DiskRestored { broker: g.broker(), outage: g.outage() }),
-    (3, |g| Accident::FolderRemoved { topic: g.topic(), replica: g.index(3), outage: g.any_outage() }),
-    (6, Generator::file_damage),
+    (3, |g| Accident::DiskRestored { broker: g.broker(), outage: g.outage() }),
+    (3, |g| Accident::FolderRemoved { topic: g.topic(), replica: g.replica(), outage: g.any_outage() }),
+    (7, Generator::file_damage),
     (6, Generator::link_fault),
     (1, |_| Accident::EtcdKilled),
     (1, |_| Accident::EtcdPaused),
     (1, |_| Accident::EtcdEmptied),
     (1, |_| Accident::EtcdRestored),
+    (3, Generator::old_backup),
     (1, |_| Accident::BucketHangs),
     (1, |_| Accident::BucketFails),
 ];
@@ -51,20 +56,27 @@ const ACTIONS: &[(usize, Maker<Action>)] = &[
     (1, |g| Action::Undelete(g.last_deleted())),
     (3, |g| Action::Reassign { topic: g.topic(), to: g.some_brokers() }),
     (2, |g| Action::ChangeReplicationFactor { topic: g.topic(), replicas: 1 + g.index(3) }),
-    (2, |_| Action::Elect),
+    (1, |g| Action::Prefer { topic: g.topic(), broker: g.broker() }),
+    (3, |_| Action::Elect),
     (1, |g| Action::Drain { broker: g.broker(), moves_replicas: g.brokers > 3 && g.random.chance(50) }),
     (1, |_| Action::Rebalance),
     (1, |g| Action::Restore(g.seconds() / 3)),
-    (5, |g| Action::Restart { broker: g.broker(), kills: g.random.chance(50), seconds: g.seconds() / 3 }),
+    (3, Generator::restart),
+    (1, |g| Action::Stop(g.any_broker())),
 ];
 
 struct Generator {
     random: Random,
     brokers: usize,
     topics: Vec<Topic>,
-    /// The topic and the broker that most steps of this round concern, so that the steps meet.
-    focus: (Topic, Broker),
+    focus: Focus,
     steps: Vec<Step>,
+}
+
+/// What most steps of a round concern.
+struct Focus {
+    topic: Topic,
+    broker: Broker,
 }
 
 impl History {
@@ -72,10 +84,9 @@ impl History {
         let mut generator = Generator::new(seed);
         generator.history(rounds);
 
-        let (brokers, steps) = (generator.brokers, generator.steps);
-        let syncs =
-            steps.contains(&Step::Accident(Accident::PowerFailsEverywhere)) || generator.random.once_in(20);
-        Self { setup: Setup { seed, brokers, syncs }, steps }
+        let Generator { mut random, brokers, steps, .. } = generator;
+        let syncs = steps.contains(&Step::Accident(Accident::PowerFailsEverywhere)) || random.once_in(20);
+        Self { setup: Setup { seed, brokers, syncs, throttles: random.chance(40) }, steps }
     }
 }
 
@@ -83,7 +94,8 @@ impl Generator {
     fn new(seed: u64) -> Self {
         let mut random = Random::new(seed);
         let brokers = random.pick(&[3, 3, 4]);
-        Self { random, brokers, topics: Vec::new(), focus: (Topic(0), 1), steps: Vec::new() }
+        let focus = Focus { topic: Topic(0), broker: 1 };
+        Self { random, brokers, topics: Vec::new(), focus, steps: Vec::new() }
     }
 
     fn history(&mut self, rounds: usize) {
@@ -92,25 +104,94 @@ impl Generator {
             self.steps.push(Step::Operator(creation));
         }
         let (early, mut late): (Vec<_>, Vec<_>) =
-            self.clients().into_iter().map(Step::Start).partition(|_| self.random.chance(75));
+            self.clients().into_iter().map(Step::Start).partition(|_| self.random.chance(80));
         self.steps.extend(early);
 
-        let (accidents, actions) = (self.subset(ACCIDENTS), self.subset(ACTIONS));
+        let accidents = self.subset(ACCIDENTS);
+        let actions = self.subset(ACTIONS);
+        let has_bad_network = self.random.chance(25);
         for _ in 0..rounds {
-            self.focus = (self.random.pick(&self.topics), 1 + self.index(self.brokers));
-            let accident = self.random.pick(&accidents)(self);
-            self.before(&accident);
-            self.steps.push(Step::Accident(accident));
-            self.steps.extend(self.random.chance(40).then_some(Step::Burst(100)));
-            self.steps.append(&mut late);
-            for _ in 0..self.random.between(1, 3) {
-                self.wait();
-                let action = self.random.pick(&actions)(self);
-                self.steps.push(Step::Operator(action));
+            self.choose_focus();
+            if has_bad_network {
+                self.brief_link_faults();
             }
-            self.wait();
+            let accident = self.random.pick(&accidents)(self);
+            self.prepare(&accident, &actions);
+            self.begin(accident);
+            self.steps.append(&mut late);
+            self.act(&actions);
             self.steps.extend(self.random.chance(60).then_some(Step::AwaitService));
             self.steps.push(Step::Heal);
+        }
+    }
+
+    fn choose_focus(&mut self) {
+        let topic = self.random.pick(&self.topics);
+        let broker = self.any_broker();
+        self.focus = Focus { topic, broker };
+        self.steps.extend(self.random.chance(70).then_some(Step::Operator(Action::Prefer { topic, broker })));
+    }
+
+    /// Lets one link after the other fail, for about as long as the brokers need to notice it and give up
+    /// their requests.
+    fn brief_link_faults(&mut self) {
+        for _ in 0..self.random.between(2, 4) {
+            let from = self.broker();
+            let to = self.random.pick(&self.peers_of(from));
+            let accident = self.fault_of_links(from, vec![to]);
+            self.steps.extend([
+                Step::Wait(self.random.between(3, 8)),
+                Step::Accident(accident),
+                Step::Wait(self.random.between(2, 5)),
+                Step::MendLinks,
+            ]);
+        }
+    }
+
+    /// Lets the clients write something that the accident can harm, and takes the copy that it puts back.
+    fn prepare(&mut self, accident: &Accident, actions: &[Maker<Action>]) {
+        self.steps.push(Step::Wait(self.random.between(3, 12)));
+        let copy = match accident {
+            Accident::DiskRestored { broker, .. } => Step::Snapshot(*broker),
+            Accident::EtcdRestored => Step::Snapshot(ETCD),
+            Accident::BackupRestored { .. } => Step::Backup,
+            _ => return,
+        };
+        self.steps.push(copy);
+        if let Accident::BackupRestored { .. } = accident {
+            self.some_actions(actions);
+        }
+        self.steps.push(Step::Wait(self.random.between(3, 20)));
+    }
+
+    /// Lets the accident begin, often when a leader is far ahead of its followers.
+    fn begin(&mut self, accident: Accident) {
+        let burst = Step::Burst(self.random.pick(&[30, 100, 300]));
+        let accident = Step::Accident(accident);
+        match self.index(6) {
+            0..3 => self.steps.extend([Step::Stall(self.peers_of(self.focus.broker)), burst, accident]),
+            3 => self.steps.extend([accident, burst]),
+            _ => self.steps.push(accident),
+        }
+    }
+
+    /// What happens before the accident heals. Often a restart interrupts the brokers' first reaction.
+    fn act(&mut self, actions: &[Maker<Action>]) {
+        if self.random.chance(20) {
+            self.wait();
+            let restart = self.restart();
+            self.steps.push(Step::Operator(restart));
+        }
+        self.some_actions(actions);
+        self.wait();
+    }
+
+    fn some_actions(&mut self, actions: &[Maker<Action>]) {
+        for _ in 0..self.random.between(1, 3) {
+            self.wait();
+            self.steps.extend(self.random.chance(30).then_some(Step::Reread));
+            let action = self.random.pick(actions)(self);
+            self.steps.push(Step::Operator(action));
         }
     }
 
@@ -123,34 +204,26 @@ impl Generator {
     }
 
     fn clients(&mut self) -> Vec<Client> {
+        let keeps_id = self.random.chance(50);
         let mut clients = vec![
-            self.transactions(Protocol::Old),
-            self.transactions(Protocol::New),
+            self.transactions(Protocol::Old, true),
+            self.transactions(Protocol::Old, false),
+            self.transactions(Protocol::New, keeps_id),
             Client::ConsumerGroup,
             Client::ShareGroup(self.topic()),
         ];
         for &topic in &self.topics {
             clients.push(Client::Producer { topic, acks: self.random.pick(&[1, 1, -1]) });
             clients.push(Client::SlowReader { topic, is_read_committed: self.random.chance(50) });
+            clients.extend(self.random.chance(50).then_some(Client::Purger(topic)));
         }
         clients.retain(|_| self.random.chance(65));
         clients
     }
 
-    fn transactions(&mut self, protocol: Protocol) -> Client {
-        let (seconds, producers) = (self.random.pick(&[1, 1, 5, 30]), self.random.pick(&[1, 1, 2, 12]));
-        Client::Transactions { protocol, seconds, producers }
-    }
-
-    /// Lets the clients write something that the accident can harm, and takes the snapshot that it needs.
-    fn before(&mut self, accident: &Accident) {
-        self.steps.push(Step::Wait(self.random.between(3, 20)));
-        let machine = match accident {
-            Accident::DiskRestored { broker, .. } => *broker,
-            Accident::EtcdRestored => ETCD,
-            _ => return,
-        };
-        self.steps.extend([Step::Snapshot(machine), Step::Wait(self.random.between(3, 20))]);
+    fn transactions(&mut self, protocol: Protocol, keeps_id: bool) -> Client {
+        let habits = Habits { protocol, seconds: self.random.pick(&[1, 3, 3, 6, 30]), keeps_id };
+        Client::Transactions { habits, producers: self.random.pick(&[1, 1, 2, 4]) }
     }
 
     fn wait(&mut self) {
@@ -169,7 +242,7 @@ impl Generator {
     }
 
     fn topic(&mut self) -> Topic {
-        if self.random.chance(70) { self.focus.0 } else { self.random.pick(&self.topics) }
+        if self.random.chance(80) { self.focus.topic } else { self.random.pick(&self.topics) }
     }
 
     fn last_deleted(&mut self) -> Topic {
@@ -186,7 +259,24 @@ impl Generator {
     }
 
     fn broker(&mut self) -> Broker {
-        if self.random.chance(40) { self.focus.1 } else { 1 + self.index(self.brokers) }
+        if self.random.chance(70) { self.focus.broker } else { self.any_broker() }
+    }
+
+    fn any_broker(&mut self) -> Broker {
+        1 + self.index(self.brokers)
+    }
+
+    fn peers_of(&self, broker: Broker) -> Vec<Broker> {
+        (1..=self.brokers).filter(|peer| *peer != broker).collect()
+    }
+
+    /// A place in a topic's list of replicas. Readers meet the damage of the first replica soonest.
+    fn replica(&mut self) -> usize {
+        self.random.pick(&[0, 0, 1, 2])
+    }
+
+    fn restart(&mut self) -> Action {
+        Action::Restart { broker: self.broker(), kills: self.random.chance(50), seconds: self.seconds() / 3 }
     }
 
     /// One to three brokers, in a random order.
@@ -214,13 +304,13 @@ impl Generator {
         use TopicKind::{Compacted, LogAppendTime, Plain, Tiered};
 
         self.topics.push(topic);
-        let replicas = self.random.pick(&[1, 2, 3, 3, 3]);
+        let replicas = self.random.pick(&[1, 2, 2, 3, 3, 3]);
         let settings = TopicSettings {
             kind: self.random.pick(&[Plain, Plain, LogAppendTime, Compacted, Compacted, Tiered]),
             replicas,
             min_isr: self.random.pick(&[1, 2, 2]).min(replicas),
             segment_bytes: self.random.pick(&[2_000, 8_000, 8_000, 1 << 20]),
-            has_transactions: replicas > 1 && self.random.chance(60),
+            has_transactions: replicas > 1 && self.random.chance(70),
         };
         Action::Create { topic, settings }
     }
@@ -230,7 +320,7 @@ impl Generator {
         let faults = if ending == ".log" { FileFault::of_segment() } else { FileFault::OF_ANY_FILE.to_vec() };
         Accident::FileDamaged {
             topic: self.topic(),
-            replica: self.index(3),
+            replica: self.replica(),
             ending,
             file: self.index(100),
             fault: self.random.pick(&faults),
@@ -238,22 +328,34 @@ impl Generator {
         }
     }
 
-    fn link_fault(&mut self) -> Accident {
-        use LinkFault::{Cut, Inbound, Outbound, Proxy, Resets, Slow};
+    fn old_backup(&mut self) -> Accident {
+        let stopped = match self.index(4) {
+            0 => self.some_brokers(),
+            1 => (1..=self.brokers).collect(),
+            _ => Vec::new(),
+        };
+        Accident::BackupRestored { loses_etcd: self.random.chance(50), stopped }
+    }
 
+    fn link_fault(&mut self) -> Accident {
         let from = self.broker();
-        let peers: Vec<Broker> = (1..=self.brokers).filter(|peer| *peer != from).collect();
+        let peers = self.peers_of(from);
         let to = match self.index(5) {
             0 | 1 => vec![self.random.pick(&peers)],
             2 => peers,
             3 => vec![ETCD],
             _ => [peers, vec![ETCD]].concat(),
         };
-        Accident::Links {
-            from,
-            to,
-            fault: self.random.pick(&[Cut, Cut, Outbound, Inbound, Proxy, Slow, Resets]),
-        }
+        self.fault_of_links(from, to)
+    }
+
+    fn fault_of_links(&mut self, from: Broker, to: Vec<usize>) -> Accident {
+        use LinkConnections::{Accepted, All, Opened};
+        use LinkFault::{Cut, Inbound, Outbound, Proxy, Resets, Slow};
+
+        let fault = self.random.pick(&[Cut, Cut, Outbound, Inbound, Proxy, Proxy, Slow, Resets]);
+        let connections = if to == [ETCD] { All } else { self.random.pick(&[All, Opened, Accepted]) };
+        Accident::Links { from, to, fault, connections }
     }
 }
 

@@ -30,6 +30,10 @@ pub struct Setup {
     pub brokers: usize,
     /// Whether the brokers sync each record before it is acknowledged.
     pub syncs: bool,
+    /// Whether a replica that is not in sync copies slowly. Otherwise the small logs of a history are copied
+    /// at once, and no other step could meet a repair or a reassignment.
+    #[serde(default)]
+    pub throttles: bool,
 }
 
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
@@ -41,13 +45,22 @@ pub enum Step {
     AwaitService,
     /// A client starts, and works until the history ends.
     Start(Client),
+    /// These brokers do not run for half a second, in which the next steps already begin. Followers otherwise
+    /// keep up with any load, because work takes hardly any virtual time.
+    Stall(Vec<Broker>),
     /// A producer sends this many batches to each topic at once, with `acks=1`.
     Burst(usize),
+    /// A new reader reads each topic from its start, and so meets old damage.
+    Reread,
+    /// The operator writes a backup of the metadata, which a later accident may restore.
+    Backup,
     /// A copy of this machine's disk is taken, which a later accident may put back.
     Snapshot(usize),
     /// An accident begins. If another one lasts, that one is healed first.
     Accident(Accident),
     Operator(Action),
+    /// A fault of links ends, and nobody looks at the cluster before the next [`Step::Heal`].
+    MendLinks,
     /// The accident ends, the operator follows the advice of health, and every replica is read. The history
     /// also ends like this.
     Heal,
@@ -93,14 +106,29 @@ pub enum Client {
         topic: Topic,
         is_read_committed: bool,
     },
-    /// This many transactional producers. Each transaction stays open for up to `seconds`.
+    /// This many transactional producers.
     Transactions {
-        protocol: Protocol,
-        seconds: u64,
+        habits: Habits,
         producers: usize,
     },
+    /// A client that deletes all acknowledged records every few seconds, as Kafka Streams does in its
+    /// repartition topics.
+    Purger(Topic),
     ConsumerGroup,
     ShareGroup(Topic),
+}
+
+/// How a transactional producer works.
+#[derive(Debug, Clone, Copy, PartialEq, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
+pub struct Habits {
+    pub protocol: Protocol,
+    /// Each transaction stays open for up to this many seconds.
+    pub seconds: u64,
+    /// Whether all transactions have the same transactional id, so that a request that arrives late meets a
+    /// later transaction. Otherwise each has a new id, so that no later marker ends a transaction that a
+    /// replica has wrongly kept open.
+    pub keeps_id: bool,
 }
 
 /// The protocol of transactions before KIP-890, or since.
@@ -169,6 +197,8 @@ pub enum Accident {
         from: usize,
         to: Vec<usize>,
         fault: LinkFault,
+        #[serde(default)]
+        connections: LinkConnections,
     },
 
     EtcdKilled,
@@ -176,6 +206,12 @@ pub enum Accident {
     EtcdEmptied,
     /// etcd goes back to its last [`Step::Snapshot`].
     EtcdRestored,
+    /// The operator restores the last [`Step::Backup`] while these brokers are stopped.
+    BackupRestored {
+        /// Whether etcd has lost its data. Otherwise the backup replaces the present metadata.
+        loses_etcd: bool,
+        stopped: Vec<Broker>,
+    },
     BucketHangs,
     BucketFails,
 }
@@ -210,6 +246,19 @@ pub enum LinkFault {
     Resets,
 }
 
+/// The connections of a link that its fault hits. A firewall or the proxy of a service mesh treats those that
+/// a machine opens differently from those that it accepts.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum LinkConnections {
+    #[default]
+    All,
+    /// Those that the first machine opens.
+    Opened,
+    /// Those that the first machine accepts.
+    Accepted,
+}
+
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case", deny_unknown_fields)]
 pub enum Action {
@@ -237,6 +286,11 @@ pub enum Action {
         topic: Topic,
         replicas: usize,
     },
+    /// Makes a broker the preferred replica of a topic, and elects it. The number of replicas stays.
+    Prefer {
+        topic: Topic,
+        broker: Broker,
+    },
     Elect,
     Drain {
         broker: Broker,
@@ -250,6 +304,8 @@ pub enum Action {
         kills: bool,
         seconds: u64,
     },
+    /// Stops a broker until the accident heals.
+    Stop(Broker),
 }
 
 impl Step {
@@ -260,9 +316,16 @@ impl Step {
             Self::Accident(Accident::Links { from, to, .. }) => {
                 to.iter().chain([from]).copied().filter(|machine| *machine != ETCD).collect()
             }
-            Self::Operator(Action::Reassign { to, .. }) => to.clone(),
+            Self::Stall(brokers)
+            | Self::Accident(Accident::BackupRestored { stopped: brokers, .. })
+            | Self::Operator(Action::Reassign { to: brokers, .. }) => brokers.clone(),
             Self::Snapshot(broker)
-            | Self::Operator(Action::Drain { broker, .. } | Action::Restart { broker, .. })
+            | Self::Operator(
+                Action::Prefer { broker, .. }
+                | Action::Drain { broker, .. }
+                | Action::Restart { broker, .. }
+                | Action::Stop(broker),
+            )
             | Self::Accident(
                 Accident::Killed(broker)
                 | Accident::KilledAtFileOperation { broker, .. }

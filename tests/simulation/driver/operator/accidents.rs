@@ -8,7 +8,7 @@ use ketcd_protocol::records::{BatchBuilder, NewRecord};
 use libc::{SIGKILL, SIGTERM};
 use support::FileFault;
 use tokio::task::{JoinHandle, spawn_local};
-use world::{ETCD, SECOND, Volume};
+use world::{ETCD, NEVER, SECOND, Volume};
 
 use super::Operator;
 use crate::clients::{Connections, GROUP, OLD_PRODUCE, Pace, produce_request, succeeded};
@@ -45,10 +45,12 @@ impl Operator {
         match *accident {
             Accident::Killed(broker) => cluster.stop([broker], SIGKILL).await,
             Accident::KilledAtFileOperation { broker, nth } => {
-                self.change_process(broker, |process| process.file_operations_left = nth);
+                if let Some(process) = cluster.process(broker) {
+                    process.change(|process| process.file_operations_left = nth);
+                }
             }
             Accident::Stopped(broker) => cluster.stop([broker], SIGTERM).await,
-            Accident::Paused(broker) => self.change_process(broker, |process| process.is_paused = true),
+            Accident::Paused(broker) => cluster.pause_until(broker, NEVER),
             Accident::AllKilled => cluster.stop(cluster.brokers(), SIGKILL).await,
             Accident::PowerFails(broker) => self.fail_power(&[broker]).await?,
             Accident::PowerFailsEverywhere => self.fail_power(&Vec::from_iter(cluster.brokers())).await?,
@@ -93,31 +95,34 @@ impl Operator {
                 self.change_files(broker, harm, outage, damage).await?;
             }
 
-            Accident::Links { from, ref to, fault } => {
-                to.iter().for_each(|to| cluster.relay.break_link(from, *to, fault));
+            Accident::Links { from, ref to, fault, connections } => {
+                to.iter().for_each(|to| cluster.relay.break_link(from, *to, fault, connections));
             }
 
             Accident::EtcdKilled => cluster.stop([ETCD], SIGKILL).await,
-            Accident::EtcdPaused => self.change_process(ETCD, |process| process.is_paused = true),
+            Accident::EtcdPaused => cluster.pause_until(ETCD, NEVER),
             Accident::EtcdEmptied => self.replace_etcd(Disk::empty).await?,
             Accident::EtcdRestored if Disk(ETCD).has_snapshot() => {
                 self.replace_etcd(Disk::restore_snapshot).await?
             }
             Accident::EtcdRestored => {}
+            Accident::BackupRestored { loses_etcd, ref stopped } => {
+                self.restore_old_backup(loses_etcd, stopped).await?;
+            }
             Accident::BucketHangs => world::with(|world| world.bucket = Volume::Hangs),
             Accident::BucketFails => world::with(|world| world.bucket = Volume::Fails),
         }
         Ok(())
     }
 
-    /// Ends an accident, and starts the servers that do not run.
+    /// Ends an accident, except that servers may have to be started afterwards.
     pub(super) async fn repair(&self, accident: &Accident) -> io::Result<()> {
         let cluster = self.cluster;
         cluster.check_exits();
         self.late_start.take().inspect(JoinHandle::abort);
         match *accident {
             Accident::KilledAtFileOperation { broker, .. } => cluster.stop([broker], SIGKILL).await,
-            Accident::Paused(broker) => self.change_process(broker, |process| process.is_paused = false),
+            Accident::Paused(broker) => cluster.pause_until(broker, 0),
             Accident::ClockJumps { broker, .. } => self.set_clock(broker, 0),
             Accident::DiskFull(broker) => Disk(broker).grow()?,
             Accident::RecordsFillDisks { .. } => self.trim_flood().await?,
@@ -129,20 +134,13 @@ impl Operator {
                 set_disk(broker, Volume::Works);
             }
             Accident::Links { .. } => cluster.relay.mend(),
-            Accident::EtcdPaused => self.change_process(ETCD, |process| process.is_paused = false),
+            Accident::EtcdPaused => cluster.pause_until(ETCD, 0),
             Accident::EtcdEmptied => self.restore_metadata("").await,
             Accident::EtcdRestored => self.restore_metadata("--replace").await,
             Accident::BucketHangs | Accident::BucketFails => {
                 world::with(|world| world.bucket = Volume::Works)
             }
             _ => {}
-        }
-        for machine in [ETCD].into_iter().chain(cluster.brokers()) {
-            // A broker gives up its start if it lacks etcd or its disk for a while.
-            if cluster.process(machine).is_some_and(|process| process.status().is_some()) {
-                cluster.stop([machine], SIGKILL).await;
-            }
-            cluster.start(machine);
         }
         Ok(())
     }
@@ -164,10 +162,6 @@ impl Operator {
             Accident::RecordsFillDisks { replicas } => (1..=replicas).collect(),
             _ => Vec::new(),
         }
-    }
-
-    fn change_process(&self, machine: usize, change: impl FnOnce(&mut world::Process)) {
-        self.cluster.process(machine).expect("each server runs when an accident begins").change(change);
     }
 
     fn set_clock(&self, broker: Broker, seconds: i64) {
@@ -215,6 +209,7 @@ impl Operator {
             }
         }
         change()?;
+        self.harmed.set(Some(broker));
         Disk(broker).sync()?;
 
         cluster.start(broker);
@@ -276,7 +271,8 @@ impl Operator {
         (1..=replicas).try_for_each(|broker| Disk(broker).leave_free(ROOM_BYTES))?;
 
         let mut builder = BatchBuilder::new();
-        let (timestamp, value) = (wall_clock().as_millis() as i64, vec![0; 500_000]);
+        let timestamp = wall_clock().as_millis() as i64;
+        let value = vec![0; 500_000];
         builder.push(NewRecord { timestamp, key: None, value: Some(&value), headers: &[] }).expect("it fits");
         let request = produce_request(FLOOD, builder.build());
 
@@ -303,23 +299,6 @@ impl Operator {
         self.cluster.brokers().try_for_each(|broker| Disk(broker).grow())?;
         self.insist(&format!("topic delete {FLOOD} --now --if-exists --yes")).await;
         Ok(())
-    }
-
-    async fn replace_etcd(&self, change: fn(Disk) -> io::Result<()>) -> io::Result<()> {
-        // The brokers' copies of the metadata may be a few seconds old.
-        pause(10_000).await;
-        self.cluster.stop([ETCD], SIGKILL).await;
-        change(Disk(ETCD))?;
-        self.cluster.start(ETCD);
-        Ok(())
-    }
-
-    /// Writes the newest of the brokers' copies of the metadata to etcd.
-    async fn restore_metadata(&self, options: &str) {
-        let copies: Vec<String> =
-            self.cluster.brokers().map(|broker| Disk(broker).data().display().to_string()).collect();
-        let arguments = format!("{} {options}", copies.join(" "));
-        self.repeat("meta restore", async || self.restore(&arguments).await, || true).await;
     }
 }
 

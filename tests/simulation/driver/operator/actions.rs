@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use libc::{SIGKILL, SIGTERM};
-use world::{ETCD, ROOT};
 
 use super::Operator;
 use crate::checker::{Rule, TOMBSTONE_RETENTION};
-use crate::cluster::{Output, address};
+use crate::clients::{Partition, Presence};
+use crate::cluster::Output;
 use crate::history::{Accident, Action, Broker, Topic, TopicKind, TopicSettings};
 use crate::journal::{fail, now, pause};
 
@@ -28,6 +28,7 @@ impl Operator {
             | Action::Delete(topic)
             | Action::Reassign { topic, .. }
             | Action::ChangeReplicationFactor { topic, .. }
+            | Action::Prefer { topic, .. }
                 if !clients.is_live(topic) =>
             {
                 return false;
@@ -44,18 +45,16 @@ impl Operator {
             Action::Alter { topic, min_isr } => return self.set_min_isr(topic, min_isr).await,
             Action::Trim { topic, keep } => return self.trim(topic, keep).await,
             Action::Delete(topic) => {
-                clients.set_deleted(topic, true);
+                clients.set_presence(topic, Presence::Deleted);
                 return self.complete(action, &format!("topic delete {topic} --if-exists --yes")).await;
             }
             Action::Undelete(topic) => return self.undelete(topic).await,
-            Action::Reassign { topic, ref to } => {
-                let brokers: Vec<String> = to.iter().map(Broker::to_string).collect();
-                return self.reassign(topic, to.len(), &format!("0={}", brokers.join(","))).await;
-            }
+            Action::Reassign { topic, ref to } => return self.reassign_to(topic, to).await,
             Action::ChangeReplicationFactor { topic, replicas } => {
                 return self.reassign(topic, replicas, &format!("--replication-factor {replicas}")).await;
             }
-            Action::Elect => return self.cluster.ask("cluster elect").await.succeeded,
+            Action::Prefer { topic, broker } => return self.prefer(topic, broker).await,
+            Action::Elect => return self.elect().await,
             Action::Drain { broker, moves_replicas } => {
                 self.drained.borrow_mut().insert(broker);
                 let replicas = if moves_replicas { "--replicas" } else { "" };
@@ -64,12 +63,14 @@ impl Operator {
             Action::Rebalance => return self.administer("cluster rebalance").await,
             Action::Restore(seconds) => return self.back_up_and_restore(seconds).await,
             Action::Restart { broker, kills, seconds } => return self.restart(broker, kills, seconds).await,
+            Action::Stop(broker) => return self.stop(broker).await,
         }
         true
     }
 
-    /// Repeats what was postponed, and ends the drains.
+    /// Brings back the topics that have vanished, repeats what was postponed, and ends the drains.
     pub(super) async fn finish_actions(&self) {
+        self.adopt_vanished_topics().await;
         for action in self.postponed.take() {
             match action {
                 Action::Create { topic, settings } => {
@@ -115,7 +116,7 @@ impl Operator {
     }
 
     /// Runs a command that must succeed while one broker is down.
-    async fn administer(&self, words: &str) -> bool {
+    pub(super) async fn administer(&self, words: &str) -> bool {
         self.repeat(words, async || self.cluster.ask(words).await, || self.owes_administration()).await
     }
 
@@ -127,16 +128,13 @@ impl Operator {
     }
 
     pub(super) async fn set_min_isr(&self, topic: Topic, min_isr: usize) -> bool {
-        let set = |change: &dyn Fn(usize) -> usize| {
-            let mut topics = self.clients.topics.borrow_mut();
-            topics.entry(topic).and_modify(|state| state.settings.min_isr = change(state.settings.min_isr));
-        };
+        let expect = |min_isr| self.clients.change_topic(topic, |state| state.settings.min_isr = min_isr);
         // Until the command has succeeded, either value may apply.
-        set(&|old| old.max(min_isr));
+        expect(min_isr.max(self.settings(topic).min_isr));
         let words = format!("topic alter {topic} -c min.insync.replicas={min_isr}");
         let is_done = self.complete(&Action::Alter { topic, min_isr }, &words).await;
         if is_done {
-            set(&|_| min_isr);
+            expect(min_isr);
         }
         is_done
     }
@@ -159,7 +157,7 @@ impl Operator {
 
     /// A transaction that was open at the deletion stays open, so a topic with transactions stays deleted.
     fn can_undelete(&self, topic: Topic) -> bool {
-        let is_deleted = self.clients.topic(topic).is_some_and(|state| state.is_deleted);
+        let is_deleted = self.clients.topic(topic).is_some_and(|state| state.presence == Presence::Deleted);
         is_deleted
             && !self.settings(topic).has_transactions
             && self.is_last_of_its_name(topic)
@@ -172,7 +170,9 @@ impl Operator {
             Action::Delete(other) | Action::Create { topic: other, .. } => other.has_name_of(topic),
             _ => false,
         });
-        !is_postponed && !self.clients.live_topics().iter().any(|other| other.has_name_of(topic))
+        let topics = self.clients.topics.borrow();
+        let mut namesakes = topics.iter().filter(|(other, _)| other.has_name_of(topic));
+        !is_postponed && namesakes.all(|(_, state)| state.presence == Presence::Deleted)
     }
 
     pub(super) fn is_last_of_its_name(&self, topic: Topic) -> bool {
@@ -183,7 +183,7 @@ impl Operator {
     async fn undelete(&self, topic: Topic) -> bool {
         let is_done = self.cluster.ask(&format!("topic undelete {topic}")).await.succeeded;
         if is_done {
-            self.clients.set_deleted(topic, false);
+            self.clients.set_presence(topic, Presence::Live);
         } else {
             self.postponed.borrow_mut().push(Action::Undelete(topic));
         }
@@ -198,16 +198,33 @@ impl Operator {
         {
             return;
         }
-        // An attempt that got no response may have succeeded.
-        let undelete = async || match self.cluster.ask(&format!("topic undelete {topic}")).await {
-            output if output.succeeded => output,
-            failed => Output {
-                succeeded: self.cluster.ask(&format!("topic describe {topic}")).await.succeeded,
-                ..failed
-            },
+        let undelete = async || {
+            let output = self.cluster.ask(&format!("topic undelete {topic}")).await;
+            // The brokers cannot always know that a log is complete, but the ledger notices if it is not.
+            if output.errors.contains("--unclean brings back") {
+                return self.cluster.ask(&format!("topic undelete {topic} --unclean")).await;
+            }
+            // An attempt that got no response may have succeeded.
+            let exists = self.cluster.ask(&format!("topic describe {topic}")).await.succeeded;
+            Output { succeeded: output.succeeded || exists, ..output }
         };
         self.repeat("topic undelete", undelete, || true).await;
-        self.clients.set_deleted(topic, false);
+        self.clients.set_presence(topic, Presence::Live);
+    }
+
+    async fn prefer(&self, topic: Topic, broker: Broker) -> bool {
+        let Some(Partition { mut replicas, .. }) = self.look_at(topic).await else { return false };
+        let place = replicas.iter().position(|replica| *replica == broker).unwrap_or(0);
+        replicas[place] = replicas[0];
+        replicas[0] = broker;
+        let is_preferred = self.reassign_to(topic, &replicas).await;
+        pause(1000).await;
+        is_preferred && self.elect().await
+    }
+
+    async fn reassign_to(&self, topic: Topic, brokers: &[Broker]) -> bool {
+        let list: Vec<String> = brokers.iter().map(Broker::to_string).collect();
+        self.reassign(topic, brokers.len(), &format!("0={}", list.join(","))).await
     }
 
     async fn reassign(&self, topic: Topic, replicas: usize, target: &str) -> bool {
@@ -218,56 +235,38 @@ impl Operator {
         if replicas < settings.min_isr {
             self.set_min_isr(topic, replicas).await;
         }
-        let is_done = self.administer(&format!("topic reassign {topic} {target}")).await;
-        self.clients
-            .topics
-            .borrow_mut()
-            .entry(topic)
-            .and_modify(|state| state.replicas = is_done.then_some(replicas));
+        let is_done = self.move_replicas(topic, target).await;
+        self.clients.change_topic(topic, |state| state.replicas = is_done.then_some(replicas));
         is_done
     }
 
-    async fn back_up_and_restore(&self, seconds: u64) -> bool {
-        // An internal topic that is created after the backup would become a stray.
-        pause(2000).await;
-        let may_create_topic = self.clients.waits.open().iter().any(|wait| wait.need.topic().is_none());
-        if !self.owes_administration() || may_create_topic {
-            return false;
+    /// Whether a broker runs, and its stop would not end the accident.
+    fn can_stop(&self, broker: Broker) -> bool {
+        match *self.accident.borrow() {
+            Some(Accident::Paused(victim) | Accident::KilledAtFileOperation { broker: victim, .. })
+                if victim == broker =>
+            {
+                false
+            }
+            _ => self.cluster.process(broker).is_some(),
         }
-        let partitions = async || self.look().await.ok().map(|partitions| partitions.len());
-        let backed_up = partitions().await;
-        let folder = format!("{ROOT}/backups-{}", now().as_secs());
-        if !self.run_on_etcd(&format!("meta backup {folder}")).await.succeeded {
-            return false;
-        }
-        pause(seconds * 1000).await;
-        if partitions().await != backed_up {
-            return false;
-        }
-        // After a restore, partitions wait for the brokers that are down.
-        self.change_trouble(|trouble| trouble.etcd = !trouble.brokers.is_empty() || trouble.bucket);
-        self.restore(&format!("{folder} --replace")).await.succeeded
     }
 
-    /// Runs `ketcd meta restore` with these arguments.
-    pub(super) async fn restore(&self, arguments: &str) -> Output {
-        let take_over = if self.cluster.has_bucket { "--take-over" } else { "" };
-        self.run_on_etcd(&format!("meta restore {arguments} {take_over} --yes")).await
-    }
-
-    async fn run_on_etcd(&self, words: &str) -> Output {
-        self.cluster.run(&format!("{words} --etcd http://{} --cluster ketcd", address(ETCD))).await
+    async fn stop(&self, broker: Broker) -> bool {
+        // The other brokers could accept records of which a later accident, or the replacement of a failing
+        // disk, would destroy the only copy.
+        let may_leave_only_copy = matches!(*self.accident.borrow(), None | Some(Accident::DiskFails(_)));
+        if may_leave_only_copy || !self.can_stop(broker) {
+            return false;
+        }
+        self.change_trouble(|trouble| trouble.brokers.extend(self.harmed.get().into_iter().chain([broker])));
+        self.cluster.stop([broker], SIGTERM).await;
+        true
     }
 
     async fn restart(&self, broker: Broker, kills: bool, seconds: u64) -> bool {
-        // No broker can start without etcd, and a restart would end the accident of its victim.
-        let is_victim = match *self.accident.borrow() {
-            Some(Accident::Paused(victim) | Accident::KilledAtFileOperation { broker: victim, .. }) => {
-                victim == broker
-            }
-            _ => self.cluster.process(broker).is_none(),
-        };
-        if is_victim || self.trouble.borrow().etcd {
+        // No broker can start without etcd.
+        if !self.can_stop(broker) || self.trouble.borrow().etcd {
             return false;
         }
         let before = self.trouble.borrow().clone();
@@ -285,7 +284,12 @@ impl Operator {
 }
 
 fn creation(topic: Topic, settings: TopicSettings) -> String {
-    let TopicSettings { kind, replicas, min_isr, segment_bytes, .. } = settings;
+    format!("topic create {topic} --if-not-exists -p 1 -r {} {}", settings.replicas, configuration(settings))
+}
+
+/// The options with which a command gives a topic these settings.
+pub(super) fn configuration(settings: TopicSettings) -> String {
+    let TopicSettings { kind, min_isr, segment_bytes, .. } = settings;
     let of_kind = match kind {
         TopicKind::Plain => "",
         TopicKind::LogAppendTime => "-c message.timestamp.type=LogAppendTime",
@@ -293,8 +297,8 @@ fn creation(topic: Topic, settings: TopicSettings) -> String {
         TopicKind::Tiered => "-c remote.storage.enable=true -c local.retention.bytes=1",
     };
     format!(
-        "topic create {topic} --if-not-exists -p 1 -r {replicas} -c min.insync.replicas={min_isr} \
-         -c internal.segment.bytes={segment_bytes} -c delete.retention.ms={} {of_kind}",
+        "-c min.insync.replicas={min_isr} -c internal.segment.bytes={segment_bytes} \
+         -c delete.retention.ms={} -c follower.replication.throttled.replicas=* {of_kind}",
         TOMBSTONE_RETENTION.as_millis()
     )
 }

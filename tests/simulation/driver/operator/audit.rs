@@ -133,7 +133,7 @@ impl Operator {
         let levels = if self.settings(topic).has_transactions { &[false, true][..] } else { &[true] };
         let mut records = BTreeMap::new();
         for &is_read_committed in levels {
-            let mut reader = Reader { topic, is_read_committed, position: 0 };
+            let mut reader = Reader::new(self.clients, topic, is_read_committed);
             let deadline = now() + READING_MAX;
             records.clear();
             while reader.position < end {

@@ -1,5 +1,6 @@
 //! Asks `ketcd cluster health`, and follows its advice.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use serde::Deserialize;
@@ -29,9 +30,20 @@ struct Problem {
     kind: String,
 }
 
+impl Health {
+    /// Whether this broker reports a problem of this kind.
+    pub fn reports(&self, broker: Broker, kind: &str) -> bool {
+        self.broker_problems.iter().any(|problem| problem.broker == broker && problem.kind == kind)
+    }
+}
+
+/// An entry of `ketcd topic strays`.
 #[derive(Debug, Deserialize)]
-struct Stray {
-    topic_id: Option<String>,
+pub struct Stray {
+    pub topic: Option<String>,
+    pub topic_id: Option<String>,
+    /// When the records were set aside, if they are not a whole log.
+    pub set_aside_ms: Option<i64>,
 }
 
 impl Operator {
@@ -91,6 +103,7 @@ impl Operator {
             match kind.as_str() {
                 "lost_records" | "lost_logs" | "records_on_other_disks" => self.accept_loss().await,
                 "stray_logs" => self.delete_strays().await,
+                "restored_values_held" => drop(self.run_on_etcd("meta restore --accept --yes").await),
                 _ if lasted < SELF_REPAIR => {}
                 "damaged_records" => self.repair_records().await,
                 "damaged_logs" => self.repair_logs(*broker).await,
@@ -152,10 +165,14 @@ impl Operator {
         self.change_trouble(|trouble| trouble.brokers.clear());
     }
 
+    pub(super) async fn strays(&self) -> Vec<Stray> {
+        serde_json::from_str(&self.cluster.ask("topic strays -o json").await.printed).unwrap_or_default()
+    }
+
     async fn delete_strays(&self) {
-        let listed = self.cluster.ask("topic strays -o json").await.printed;
-        let strays: Vec<Stray> = serde_json::from_str(&listed).unwrap_or_default();
-        for id in strays.into_iter().filter_map(|stray| stray.topic_id) {
+        let ids: BTreeSet<String> =
+            self.strays().await.into_iter().filter_map(|stray| stray.topic_id).collect();
+        for id in ids {
             self.cluster.ask(&format!("topic delete --id={id} --yes")).await;
         }
     }

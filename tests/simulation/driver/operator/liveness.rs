@@ -5,8 +5,8 @@ use std::time::Duration;
 use super::{Operator, REPLICAS};
 use crate::checker::Rule;
 use crate::clients::{Connections, Failure, Need, Pace, Partition, REQUEST_TIMEOUT, Wait};
-use crate::history::{Accident, Broker, Topic, TopicKind};
-use crate::journal::{check, fail, now, pause};
+use crate::history::{Accident, Action, Broker, Topic, TopicKind};
+use crate::journal::{check, fail, now, pause, wall_clock};
 
 /// How long after the last failure or return of a server the clients must be served again.
 const OUTAGE_MAX: Duration = Duration::from_secs(60);
@@ -21,6 +21,7 @@ impl Operator {
         loop {
             pause(5000).await;
             self.cluster.check_exits();
+            check(self.check_repair_lets_writes_go_on());
             if !self.were_several_down.get() {
                 check(self.check_internal_topics().map_err(|text| Rule::TooFewReplicas.broken(text)));
             }
@@ -37,12 +38,18 @@ impl Operator {
                 self.health().await;
                 fail(Rule::Unavailable.broken(wait));
             }
+            self.drain_cut_off_leader(&waits).await;
             hidden_since = self.check_health_notices(waits.first(), hidden_since).await;
         }
     }
 
-    /// Waits for the operations that the clients have begun by now, unless the cluster cannot serve them.
+    /// Waits for the operations that the clients have begun by now, unless the cluster cannot serve them. After
+    /// the jump of a clock, it first waits until the records must have the right time again.
     pub(super) async fn await_service(&self) {
+        if matches!(*self.accident.borrow(), Some(Accident::ClockJumps { .. })) {
+            let left_ms = self.clients.clocks_settle_at.get() - wall_clock().as_millis() as i64;
+            pause(left_ms.try_into().unwrap_or(0)).await;
+        }
         pause(1000).await;
         let began = now();
         while self.clients.waits.open().iter().any(|wait| wait.since < began && self.owes(wait.need)) {
@@ -72,6 +79,25 @@ impl Operator {
             fail(Rule::HealthHidesFailure.broken(wait));
         }
         Some(since)
+    }
+
+    /// A leader that is cut off waits for the operator if its hand-over would lose a backlog of records with
+    /// `acks=1` (rule L15). Health then advises a drain.
+    async fn drain_cut_off_leader(&self, waits: &[Wait]) {
+        let Some(Accident::Links { from, .. }) = *self.accident.borrow() else { return };
+        let has_acks_1 = |topic| self.clients.topic(topic).is_some_and(|state| state.has_acks_1);
+        let may_have_backlog = waits
+            .iter()
+            .any(|wait| now() - wait.owed_since > UNNOTICED_MAX && wait.need.topic().is_some_and(has_acks_1));
+        if may_have_backlog
+            && self.health().await.is_some_and(|health| health.reports(from, "leader_cut_off"))
+        {
+            self.act(&Action::Drain { broker: from, moves_replicas: false }).await;
+            if !self.drained.borrow().contains(&from) || self.trouble.borrow().brokers.is_empty() {
+                // The accident has healed meanwhile.
+                self.insist(&format!("cluster drain {from} --undo")).await;
+            }
+        }
     }
 
     fn owes(&self, need: Need) -> bool {
@@ -125,15 +151,27 @@ impl Operator {
         let trouble = self.trouble.borrow();
         let count =
             |replicas: &[Broker]| replicas.iter().filter(|one| !trouble.brokers.contains(one)).count();
-        let is_dead = matches!(
-            *self.accident.borrow(),
-            Some(Accident::Killed(_) | Accident::Stopped(_) | Accident::Paused(_) | Accident::PowerFails(_))
-        );
         match self.replicas_before.borrow().get(&topic.to_string()).map(|before| count(&before.replicas)) {
             Some(0) => 0,
-            Some(before) if is_dead => before.max(count(replicas)),
+            Some(before) if self.dead_broker().is_some() => before.max(count(replicas)),
             _ => count(replicas),
         }
+    }
+
+    /// The broker that has not run since the accident began.
+    pub(super) fn dead_broker(&self) -> Option<Broker> {
+        match *self.accident.borrow().as_ref()? {
+            Accident::Killed(broker)
+            | Accident::Stopped(broker)
+            | Accident::Paused(broker)
+            | Accident::PowerFails(broker) => Some(broker),
+            _ => None,
+        }
+    }
+
+    /// The partition of a topic according to some broker that answers.
+    pub(super) async fn look_at(&self, topic: Topic) -> Option<Partition> {
+        self.look().await.ok()?.into_iter().find(|partition| partition.topic == topic.to_string())
     }
 
     /// The replicas of a topic, as the clients have last seen them.

@@ -4,6 +4,8 @@
 mod accidents;
 mod actions;
 mod audit;
+mod backups;
+mod copies;
 mod health;
 mod liveness;
 
@@ -12,10 +14,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::io;
 use std::time::Duration;
 
+use backups::Backup;
 use tokio::task::{JoinHandle, spawn_local};
+use world::SECOND;
 
 use crate::clients::{Clients, Connections, Partition, begin_at_earliest};
-use crate::cluster::{Cluster, Disk};
+use crate::cluster::{BrokerOptions, Cluster, Disk};
 use crate::history::{Accident, Action, Broker, History, Step, json, name_of};
 use crate::journal::{note, note_meeting, now, pause};
 
@@ -32,6 +36,12 @@ pub struct Operator {
     were_several_down: Cell<bool>,
     /// When `trouble` has last changed.
     troubled_at: Cell<Duration>,
+    /// When the last accident had begun or the last action had ended. `None` during such a step.
+    acted_at: Cell<Option<Duration>>,
+    /// The broker whose files the accident has changed. It serves, but cannot stand in for another one.
+    harmed: Cell<Option<Broker>>,
+    /// The backup of the last [`Step::Backup`].
+    backup: RefCell<Option<Backup>>,
     /// The commands that could not succeed during the accident, and are repeated after it.
     postponed: RefCell<Vec<Action>>,
     drained: RefCell<BTreeSet<Broker>>,
@@ -53,8 +63,8 @@ struct Trouble {
 }
 
 /// Plays a history. It returns only if no rule is broken.
-pub async fn play(history: &History, log_level: String) -> io::Result<()> {
-    let cluster = Box::leak(Box::new(Cluster::new(history, log_level)));
+pub async fn play(history: &History, options: BrokerOptions) -> io::Result<()> {
+    let cluster = Box::leak(Box::new(Cluster::new(history, options)));
     let clients = Box::leak(Box::new(Clients::new(history.setup.brokers, history.setup.seed)));
     let operator: &Operator = Box::leak(Box::new(Operator {
         cluster,
@@ -63,6 +73,9 @@ pub async fn play(history: &History, log_level: String) -> io::Result<()> {
         trouble: RefCell::default(),
         were_several_down: Cell::default(),
         troubled_at: Cell::default(),
+        acted_at: Cell::default(),
+        harmed: Cell::default(),
+        backup: RefCell::default(),
         postponed: RefCell::default(),
         drained: RefCell::default(),
         replicas_before: RefCell::default(),
@@ -94,21 +107,55 @@ impl Operator {
             Step::Wait(seconds) => pause(seconds * 1000).await,
             Step::AwaitService => self.await_service().await,
             Step::Start(client) => self.clients.start(*client),
-            Step::Burst(batches) => self.clients.burst(*batches),
+            Step::Stall(brokers) => self.stall(brokers),
+            Step::Burst(batches) => {
+                self.clients.burst(*batches);
+                pause(300).await;
+            }
+            Step::Reread => {
+                self.clients.reread();
+                pause(1000).await;
+            }
             Step::Snapshot(machine) => Disk(*machine).take_snapshot()?,
+            Step::Backup => drop(self.backup.replace(self.back_up().await)),
             Step::Accident(accident) => {
                 self.accident.replace(Some(accident.clone()));
-                self.cause(accident).await?;
+                self.intervene(self.cause(accident)).await?;
             }
             Step::Operator(action) => {
-                let is_done = self.act(action).await;
-                if let Some(accident) = self.accident.borrow().as_ref().filter(|_| is_done) {
+                let is_done = self.intervene(self.act(action)).await;
+                if is_done && let Some(accident) = &*self.accident.borrow() {
                     note_meeting(name_of(accident), name_of(action));
                 }
             }
+            Step::MendLinks => self.mend_links(),
             Step::Heal => self.heal().await?,
         }
         Ok(())
+    }
+
+    /// Makes a change after which a topic may have too few replicas in sync for a while.
+    async fn intervene<T>(&self, change: impl Future<Output = T>) -> T {
+        self.acted_at.set(None);
+        let result = change.await;
+        self.acted_at.set(Some(now()));
+        result
+    }
+
+    fn stall(&self, brokers: &[Broker]) {
+        let until = world::with(|world| world.now) + SECOND / 2;
+        for &broker in brokers.iter().filter(|broker| !self.trouble.borrow().brokers.contains(broker)) {
+            self.cluster.pause_until(broker, until);
+        }
+    }
+
+    fn mend_links(&self) {
+        if self.accident.borrow_mut().take_if(|accident| matches!(accident, Accident::Links { .. })).is_some()
+        {
+            self.cluster.relay.mend();
+            self.change_trouble(|trouble| trouble.brokers.retain(|one| self.cluster.process(*one).is_none()));
+            self.replicas_before.take();
+        }
     }
 
     async fn heal(&self) -> io::Result<()> {
@@ -116,9 +163,11 @@ impl Operator {
         if let Some(accident) = &accident {
             self.repair(accident).await?;
         }
+        self.cluster.start_all().await;
+        self.harmed.take();
         self.change_trouble(|trouble| *trouble = Trouble::default());
         self.replicas_before.take();
-        self.finish_actions().await;
+        self.intervene(self.finish_actions()).await;
         // A request that was held up may still arrive, and the audit's elections would fence it.
         if let Some(Accident::Links { .. }) = accident {
             pause(10_000).await;

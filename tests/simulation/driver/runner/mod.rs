@@ -1,7 +1,7 @@
 //! Runs many histories side by side, and reports what they have covered and found.
 
+mod failure;
 pub mod sandbox;
-mod shorten;
 mod totals;
 
 use std::fs;
@@ -9,6 +9,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use failure::Failure;
 use parking_lot::Mutex;
 use sandbox::Sandbox;
 use totals::Totals;
@@ -26,13 +27,13 @@ pub struct Search {
     #[arg(long, default_value_t = 0)]
     from: u64,
     /// How many accidents each history has
-    #[arg(long, default_value_t = 2)]
+    #[arg(long, default_value_t = ROUNDS)]
     rounds: usize,
     /// Skip the seeds whose steps lack one of these texts, such as links,trim
     #[arg(long, value_delimiter = ',')]
     with: Vec<String>,
-    /// How many failed histories to shorten
-    #[arg(long, default_value_t = 3)]
+    /// How many failed histories to shorten for each rule that is broken
+    #[arg(long, default_value_t = 1)]
     shorten: usize,
     /// Run the first history twice, and fail if the schedules differ
     #[arg(long)]
@@ -49,6 +50,9 @@ pub struct Replay {
     /// Shorten the histories that fail
     #[arg(long)]
     shorten: bool,
+    /// Try each history with up to this many seeds, beginning with its own, until it fails
+    #[arg(long, default_value_t = 1, value_parser = clap::value_parser!(u64).range(1..))]
+    seeds: u64,
     #[command(flatten)]
     options: Options,
 }
@@ -61,6 +65,9 @@ struct Options {
     #[command(flatten)]
     sandbox: Sandbox,
 }
+
+/// How many accidents a history has by default, apart from brief faults of links.
+pub const ROUNDS: usize = 2;
 
 /// How many shorter forms of a failed history are tried.
 const SHORTENING_ATTEMPTS: usize = 60;
@@ -76,10 +83,10 @@ impl Search {
             if self.compare && number == 0 {
                 self.repeat(&history, core, &mut outcome)?;
             }
-            let failed_before = totals.lock().add(&outcome);
-            if let Some(violation) = &outcome.violation {
-                let name = format!("seed-{}", history.setup.seed);
-                self.options.report(&name, history, violation, failed_before < self.shorten, core)?;
+            let failed_alike = totals.lock().add(&outcome);
+            let name = format!("seed-{}", history.setup.seed);
+            if let Some(failure) = Failure::of(history, outcome) {
+                self.options.report(&name, failure, failed_alike < self.shorten, core)?;
             }
             Ok(())
         })?;
@@ -131,37 +138,45 @@ impl Replay {
     fn replay(&self, file: &Path, core: usize) -> io::Result<bool> {
         let unreadable = |error: String| io::Error::other(format!("{}: {error}", file.display()));
         let text = fs::read_to_string(file).map_err(|error| unreadable(error.to_string()))?;
-        let history: History = text.parse().map_err(unreadable)?;
+        let mut history: History = text.parse().map_err(unreadable)?;
         let name = file.file_stem().unwrap_or_default().to_string_lossy();
         let logs = std::path::absolute(self.options.results.join(format!("{name}.logs")))?;
 
-        let outcome = self.options.sandbox.run(&history, core, Some(&logs))?;
-        let result = outcome.violation.as_ref().map_or_else(|| "passed".to_owned(), Violation::to_string);
-        println!("{name}: {result}\n  schedule {:016x}, logs in {}", outcome.hash, logs.display());
-        if let Some(violation) = outcome.violation.as_ref().filter(|_| self.shorten) {
-            self.options.report(&format!("{name}-short"), history, violation, true, core)?;
+        let mut outcome = self.options.sandbox.run(&history, core, Some(&logs))?;
+        for _ in 1..self.seeds {
+            if outcome.violation.is_none() {
+                history.setup.seed = history.setup.seed.wrapping_add(1);
+                outcome = self.options.sandbox.run(&history, core, Some(&logs))?;
+            }
         }
-        Ok(outcome.violation.is_none())
+        let result = outcome.violation.as_ref().map_or_else(|| "passed".to_owned(), Violation::to_string);
+        let seed = history.setup.seed;
+        println!(
+            "{name}: {result}\n  seed {seed}, schedule {:016x}, logs in {}",
+            outcome.hash,
+            logs.display()
+        );
+
+        let Some(failure) = Failure::of(history, outcome) else { return Ok(true) };
+        if self.shorten {
+            self.options.report(&format!("{name}-short"), failure, true, core)?;
+        }
+        Ok(false)
     }
 }
 
 impl Options {
     /// Saves a failed history, and prints it with the command that repeats it.
-    fn report(
-        &self,
-        name: &str,
-        history: History,
-        violation: &Violation,
-        shortens: bool,
-        core: usize,
-    ) -> io::Result<()> {
-        let mut violation = violation.clone();
-        let shortens = shortens && violation.rule != Rule::SimulationFails;
-        let history = shorten::shorten(history, if shortens { SHORTENING_ATTEMPTS } else { 0 }, |shorter| {
-            let found = self.sandbox.run(shorter, core, None).ok().and_then(|outcome| outcome.violation);
-            found.filter(|found| found.rule == violation.rule).map(|found| violation = found).is_some()
-        });
+    fn report(&self, name: &str, mut failure: Failure, shortens: bool, core: usize) -> io::Result<()> {
+        let shortens = shortens && failure.violation.rule != Rule::SimulationFails;
+        if shortens {
+            failure = failure.shorten(SHORTENING_ATTEMPTS, |shorter| {
+                let outcome = self.sandbox.run(&shorter, core, None).ok()?;
+                Failure::of(shorter, outcome)
+            });
+        }
 
+        let Failure { history, violation } = failure;
         let file = self.results.join(format!("{name}.history"));
         fs::create_dir_all(&self.results)?;
         fs::write(&file, format!("# {}\n{history}", violation.to_string().replace('\n', " ")))?;

@@ -32,13 +32,15 @@ impl Totals {
         }
     }
 
-    /// Counts a history, and prints the progress from time to time. Returns how many have failed before it.
+    /// Counts a history, and prints the progress from time to time. Returns how many earlier histories have
+    /// broken the same rule.
     pub fn add(&mut self, outcome: &Outcome) -> usize {
-        let failed_before = self.failed();
+        let mut failed_alike = 0;
         self.histories += 1;
         self.virtual_seconds += outcome.virtual_seconds;
         if let Some(violation) = &outcome.violation {
-            *self.failures.entry(violation.rule).or_default() += 1;
+            let count = self.failures.entry(violation.rule).or_default();
+            failed_alike = std::mem::replace(count, *count + 1);
         }
         for meeting in &outcome.meetings {
             *self.meetings.entry(meeting.clone()).or_default() += 1;
@@ -47,7 +49,7 @@ impl Totals {
             self.printed_after = self.began.elapsed();
             println!("{}", self.progress());
         }
-        failed_before
+        failed_alike
     }
 
     pub fn failed(&self) -> usize {
@@ -55,7 +57,8 @@ impl Totals {
     }
 
     fn progress(&self) -> String {
-        let (hours, seconds) = (self.virtual_seconds as f64 / 3600.0, self.began.elapsed().as_secs());
+        let hours = self.virtual_seconds as f64 / 3600.0;
+        let seconds = self.began.elapsed().as_secs();
         format!(
             "{} histories, {} failed, {hours:.1} virtual hours in {seconds} s",
             self.histories,

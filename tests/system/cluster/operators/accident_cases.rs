@@ -18,7 +18,7 @@ use super::restores::{REFUSALS, Restore, RestoreMethod};
 /// Runs `history` on a cluster with the fixed topics, and checks the records afterwards.
 fn run(history: impl AsyncFnOnce(&mut Operator)) {
     scenario::run(async {
-        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let Some(mut operator) = Operator::start(None).await else { return };
         operator.create_fixed_topics().await;
         history(&mut operator).await;
         operator.repair().await;
@@ -218,7 +218,7 @@ fn retention_goes_on_without_etcd_only_if_no_broker_can_know_a_later_setting() {
 
         operator.cluster.freeze(4);
         operator.cluster.etcd.kill();
-        operator.records.topics().insert("short".to_owned(), Topic::new(true, false));
+        operator.records.topics().insert("short".to_owned(), Topic::new(true));
         operator.records.write_to(&operator.cluster.answering(), "short", 0).await;
         pause(FAULT_LASTS).await;
         assert_eq!(removals(operator), 0);

@@ -16,26 +16,6 @@ use super::records::BROKEN;
 pub const FAULT_LASTS: Duration = Duration::from_millis(2_500);
 
 impl Operator {
-    /// Lets one random thing go wrong in a healthy cluster, and leaves it healthy.
-    pub(super) async fn any_accident(&mut self) {
-        match self.random.below(4) {
-            0 => self.lose_power().await,
-            1 => {
-                let topic = self.topic_with_three_replicas().await;
-                let values = self.elect_stale_replica(&topic).await;
-                self.start_others().await;
-                self.check_kept(&topic, &values).await;
-            }
-            2 => {
-                let broker = self.random.pick(&self.cluster.ids());
-                let days = self.random.pick(&[30, -30]);
-                self.with_wrong_clock(broker, days, |_| ()).await;
-            }
-            _ => {}
-        }
-        self.repair().await;
-    }
-
     /// Kills these brokers at the same moment.
     pub(super) async fn kill(&mut self, brokers: &[i32]) {
         println!("brokers {brokers:?} are killed");
@@ -92,19 +72,6 @@ impl Operator {
         let kept = self.random.below(written as u64 + 1);
         println!("{} keeps {kept} of {written} bytes", last.display());
         File::options().write(true).open(last).unwrap().set_len(kept).unwrap();
-    }
-
-    async fn topic_with_three_replicas(&mut self) -> String {
-        let mut topics = Vec::new();
-        for topic in self.records.names(false) {
-            let keeps_records = !self.records.topics()[&topic].is_short;
-            if keeps_records
-                && self.cluster.view(&topic).await.partitions.values().all(|it| it.replicas.len() == 3)
-            {
-                topics.push(topic);
-            }
-        }
-        self.random.pick(&topics)
     }
 
     /// Leaves one broker running, which leads the last partition of `topic` without its last records. Returns

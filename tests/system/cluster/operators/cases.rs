@@ -12,7 +12,7 @@ pub const fn under_running_brokers(way: RestoreMethod) -> Restore {
 
 /// Both replicas have moved since the backup that undoes a mistake.
 async fn replace_after_a_move(bug: Option<&'static str>) {
-    let Some(mut operator) = Operator::start(1, bug).await else { return };
+    let Some(mut operator) = Operator::start(bug).await else { return };
     let topic = operator.create_topic(1, 2, false).await;
     let backup = operator.backup();
     operator.reassign(&topic).await;
@@ -28,7 +28,7 @@ fn logs_that_have_moved_since_the_backup_lead() {
 
 /// Each snapshot lacks one change that no record of a partition shows.
 async fn snapshots_that_lack_one_change(bug: Option<&'static str>) {
-    let Some(mut operator) = Operator::start(1, bug).await else { return };
+    let Some(mut operator) = Operator::start(bug).await else { return };
     let topic = operator.create_topic(1, 2, true).await;
     operator.allow();
     for lost in ["the removal of an ACL", "a longer retention", "an undelete"] {
@@ -59,7 +59,7 @@ fn snapshot_that_lacks_a_setting_an_acl_or_an_undelete_is_refused() {
 #[test]
 fn snapshot_that_lacks_nothing_raises_no_alarm_at_a_later_start() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let Some(mut operator) = Operator::start(None).await else { return };
         let scratch = operator.create_topic(1, 1, false).await;
         operator.create_topic(1, 3, false).await;
         let path = operator.snapshot();
@@ -82,7 +82,7 @@ fn snapshot_that_lacks_nothing_raises_no_alarm_at_a_later_start() {
 #[test]
 fn older_snapshot_is_noticed_after_an_earlier_restore() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let Some(mut operator) = Operator::start(None).await else { return };
         let older = operator.snapshot();
         operator.create_topic(1, 2, false).await;
         (0..10).for_each(|_| operator.allow());
@@ -104,7 +104,7 @@ fn older_snapshot_is_noticed_after_an_earlier_restore() {
 /// The backup lacks a longer retention, the removal of an ACL, a partition and a move. One broker starts
 /// first, on a new disk.
 async fn older_backup_after_the_loss_of_etcd(bug: Option<&'static str>) {
-    let Some(mut operator) = Operator::start(1, bug).await else { return };
+    let Some(mut operator) = Operator::start(bug).await else { return };
     let topic = operator.create_topic(1, 2, true).await;
     operator.allow();
     let backup = operator.backup();
@@ -141,7 +141,7 @@ fn safer_values_hold_after_an_older_backup_until_they_are_confirmed() {
 #[test]
 fn topic_that_gets_its_old_name_back_is_served_with_its_later_retention() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let Some(mut operator) = Operator::start(None).await else { return };
         let topic = operator.create_topic(1, 2, true).await;
         let backup = operator.backup();
         operator.set_retention(&topic, "-1").await;
@@ -161,7 +161,7 @@ fn topic_that_gets_its_old_name_back_is_served_with_its_later_retention() {
 #[test]
 fn evicted_records_outlive_a_backup_from_before_their_tiering() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start_tiered(1).await else { return };
+        let Some(mut operator) = Operator::start_tiered().await else { return };
         let older = operator.create_topic(1, 2, false).await;
         let backup = operator.backup();
         let newer = operator.create_topic(1, 2, false).await;
@@ -189,7 +189,7 @@ fn evicted_records_outlive_a_backup_from_before_their_tiering() {
 #[test]
 fn longer_log_that_comes_after_the_election_is_kept_as_a_stray() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let Some(mut operator) = Operator::start(None).await else { return };
         let topic = operator.create_topic(1, 3, false).await;
         let backup = operator.backup();
         let late = operator.cluster.view(&topic).await.partitions[&0].leader;
@@ -244,7 +244,7 @@ mod seeded {
 #[test]
 fn deleted_topic_that_comes_back_without_its_only_disk_is_reported_and_can_be_deleted_again() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start(1, None).await else { return };
+        let Some(mut operator) = Operator::start(None).await else { return };
         let topic = operator.create_topic(1, 1, false).await;
         let leader = operator.cluster.view(&topic).await.partitions[&0].leader;
         let way = RestoreMethod::Replace(operator.backup());

@@ -53,7 +53,7 @@ async fn restore_to_before_an_expiry(operator: &mut Operator, way: fn(PathBuf) -
 #[test]
 fn replaced_metadata_still_knows_what_has_expired_in_an_outage() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start_tiered(1).await else { return };
+        let Some(mut operator) = Operator::start_tiered().await else { return };
         let topic = restore_to_before_an_expiry(&mut operator, RestoreMethod::Replace).await;
 
         // Only a leader that has taken over the manifest removes records.
@@ -65,7 +65,7 @@ fn replaced_metadata_still_knows_what_has_expired_in_an_outage() {
 #[test]
 fn expiry_that_only_a_lost_etcd_knew_waits_for_the_command_that_health_names() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start_tiered(1).await else { return };
+        let Some(mut operator) = Operator::start_tiered().await else { return };
         restore_to_before_an_expiry(&mut operator, |backup| RestoreMethod::Lost(Some(backup))).await;
 
         until_health_names_a_gap(&operator);
@@ -77,7 +77,7 @@ fn expiry_that_only_a_lost_etcd_knew_waits_for_the_command_that_health_names() {
 #[test]
 fn expiry_while_a_restore_has_turned_tiering_off_waits_for_the_command_that_health_names() {
     scenario::run(async {
-        let Some(mut operator) = Operator::start_tiered(1).await else { return };
+        let Some(mut operator) = Operator::start_tiered().await else { return };
         let topic = operator.create_topic(1, 1, true).await;
         let backup = operator.backup();
         operator.enable_tiering(&topic).await;

@@ -1,9 +1,8 @@
-//! A seeded random operator works on real brokers and a real etcd under load, and restores backups and
-//! snapshots in each documented way. It says yes only to what the commands show, and repairs what health
-//! names. Some topics are tiered, and their store goes away. Between the restores, the power fails, clocks
-//! jump, and leaders are elected uncleanly.
+//! An operator works on real brokers and a real etcd under load, and restores backups and snapshots in each
+//! documented way. It says yes only to what the commands show, and repairs what health names. Each test is a
+//! chosen history. `tests/simulation` has the random ones.
 //!
-//! Read first: [`history`], then `records` (what must stay readable).
+//! Read first: `cases`, then `records` (what must stay readable).
 
 mod accident_cases;
 mod accidents;
@@ -20,23 +19,16 @@ use std::collections::BTreeSet;
 use harness::bucket::Bucket;
 use harness::cluster::Options;
 use harness::program::{self, CommandOutput};
-use harness::{Cluster, Random, Weight, block_on, directory, seed, skip};
+use harness::{Cluster, Random, directory, skip};
 use records::Records;
-use restores::SavedMetadata;
 use tempfile::TempDir;
-
-/// Histories in `make test-all`. `KETCD_HISTORIES` sets another number.
-const HISTORIES: u64 = 3;
-/// Histories that run side by side: they mostly wait.
-const CONCURRENT_HISTORIES: u64 = 3;
 
 struct Operator {
     cluster: Cluster,
     bucket: Option<Bucket>,
     random: Random,
     records: Records,
-    /// Backups and snapshots.
-    saved: Vec<SavedMetadata>,
+    /// The folder for backups and snapshots.
     files: TempDir,
     /// The users whose ACL is there, and those whose ACL was removed and must stay so.
     allowed: BTreeSet<String>,
@@ -49,48 +41,19 @@ struct Operator {
     names: u32,
 }
 
-/// Two rounds of changes, each followed by an accident and by a restore of any backup or snapshot so far.
-async fn history(seed: u64) {
-    let Some(mut operator) = Operator::start_tiered(seed).await else { return };
-    operator.create_any_topic().await;
-    operator.create_any_topic().await;
-    operator.create_fixed_topics().await;
-    operator.allow();
-    for _ in 0..2 {
-        let changes = operator.random.between(3, 7);
-        let saves_before = operator.random.below(changes);
-        for number in 0..changes {
-            if number == saves_before {
-                operator.save();
-            }
-            operator.change().await;
-        }
-        operator.any_accident().await;
-
-        let restore = operator.any_restore().await;
-        operator.until_evicted().await;
-        operator.store_may_go_away();
-        operator.restore(restore).await;
-        operator.store_returns();
-        operator.request_vanished_topics().await;
-        operator.repair().await;
-        operator.check().await;
-    }
-}
-
 impl Operator {
     /// Starts four brokers with this seeded bug; `None` if the test is skipped.
-    async fn start(seed: u64, bug: Option<&'static str>) -> Option<Self> {
-        Self::start_with(seed, bug, None).await
+    async fn start(bug: Option<&'static str>) -> Option<Self> {
+        Self::start_with(bug, None).await
     }
 
     /// Starts four brokers with a store.
-    async fn start_tiered(seed: u64) -> Option<Self> {
+    async fn start_tiered() -> Option<Self> {
         let bucket = Bucket::start().inspect_err(|why| skip(why)).ok()?;
-        Self::start_with(seed, None, Some(bucket)).await
+        Self::start_with(None, Some(bucket)).await
     }
 
-    async fn start_with(seed: u64, bug: Option<&'static str>, bucket: Option<Bucket>) -> Option<Self> {
+    async fn start_with(bug: Option<&'static str>, bucket: Option<Bucket>) -> Option<Self> {
         let settings = [
             "delete.undo.ms=86400000",
             "log.retention.check.interval.ms=200",
@@ -110,8 +73,7 @@ impl Operator {
             records: Records::start(cluster.bootstraps()),
             cluster,
             bucket,
-            random: Random::new(seed),
-            saved: Vec::new(),
+            random: Random::new(1),
             files: directory(),
             allowed: BTreeSet::new(),
             revoked: BTreeSet::new(),
@@ -155,29 +117,4 @@ impl Operator {
         self.names += 1;
         format!("{kind}{}", self.names)
     }
-}
-
-#[test]
-fn random_operator_loses_only_what_it_has_given_up() {
-    let count = std::env::var("KETCD_HISTORIES").map_or(HISTORIES, |count| count.parse().unwrap());
-    let _permit = Weight::Heavy.take();
-    let first = seed();
-    let failed = |seed: u64| {
-        let thread = std::thread::Builder::new().name(format!("history {seed}"));
-        let panic = thread.spawn(move || block_on(history(seed))).unwrap().join().err()?;
-        Some(format!(
-            "KETCD_SEED={seed} KETCD_HISTORIES=1: {}",
-            panic.downcast_ref::<String>().map_or("", String::as_str)
-        ))
-    };
-    let failures: Vec<String> = std::thread::scope(|scope| {
-        let lane = |lane: u64| {
-            scope.spawn(move || {
-                (lane..count).step_by(CONCURRENT_HISTORIES as usize).find_map(|number| failed(first + number))
-            })
-        };
-        let lanes: Vec<_> = (0..CONCURRENT_HISTORIES).map(lane).collect();
-        lanes.into_iter().filter_map(|lane| lane.join().unwrap()).collect()
-    });
-    assert!(failures.is_empty(), "{}", failures.join("\n"));
 }

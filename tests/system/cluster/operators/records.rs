@@ -30,15 +30,11 @@ pub struct Topic {
     /// The operator knows that it has the short retention.
     pub is_short: bool,
     pub is_tiered: bool,
-    /// Its settings never change, and it is not deleted.
-    pub is_fixed: bool,
     /// A restore has printed that it turns tiering off.
     pub may_have_lost_tiering: bool,
     /// etcd has lost changes, or a restore has turned tiering off. The metadata may then lack that uncopied
     /// records have expired.
     pub may_have_unknown_expiry: bool,
-    /// It has gone through an undelete or a restore.
-    pub was_restored: bool,
     /// Grows whenever records are given up. A write that began before is not counted.
     given_up: u32,
     /// Values by partition and offset.
@@ -46,8 +42,8 @@ pub struct Topic {
 }
 
 impl Topic {
-    pub fn new(is_short: bool, is_tiered: bool) -> Self {
-        Self { is_short, is_tiered, ..Self::default() }
+    pub fn new(is_short: bool) -> Self {
+        Self { is_short, ..Self::default() }
     }
 
     /// The first acknowledged offset of each partition.
@@ -232,7 +228,7 @@ impl Operator {
     }
 
     /// Takes a producer id from each broker.
-    pub(super) async fn take_producer_ids(&mut self) {
+    async fn take_producer_ids(&mut self) {
         for broker in self.cluster.bootstraps() {
             let id = client::Producer::new(&broker, "", 0, 0).await.id;
             assert!(self.producer_ids.insert(id), "{BROKEN} producer id {id} was handed out twice");

@@ -17,16 +17,6 @@ const OTHER_WRITES: u32 = 400;
 /// What a broker logs if it does not follow etcd, at its start or later.
 pub const REFUSALS: [&str; 2] = ["the start waits for an operator", "refused the state of etcd"];
 
-#[derive(Debug, Clone)]
-pub enum SavedMetadata {
-    /// Of `ketcd meta backup`.
-    Backup(PathBuf),
-    /// Of `etcdctl snapshot save`.
-    Snapshot(PathBuf),
-    /// A copy of etcd's data directory.
-    Volume(PathBuf),
-}
-
 /// How the metadata goes back.
 #[derive(Debug, Clone)]
 pub enum RestoreMethod {
@@ -51,17 +41,6 @@ pub struct Restore {
 }
 
 impl Operator {
-    pub(super) fn save(&mut self) {
-        let saved = if self.random.chance(60) {
-            SavedMetadata::Backup(self.backup())
-        } else if self.random.chance(40) {
-            SavedMetadata::Volume(self.volume())
-        } else {
-            SavedMetadata::Snapshot(self.snapshot())
-        };
-        self.saved.push(saved);
-    }
-
     pub(super) fn backup(&mut self) -> PathBuf {
         let name = self.new_name("backup");
         let path = self.files.path().join(name);
@@ -85,27 +64,6 @@ impl Operator {
         path
     }
 
-    /// Any backup or snapshot, while none, some or all of the brokers run.
-    pub(super) async fn any_restore(&mut self) -> Restore {
-        let mut stopped = self.cluster.ids();
-        stopped.sort_by_cached_key(|_| self.random.next());
-        stopped.truncate(self.random.pick(&[0, 0, 1, 2, 4, 4]));
-        let new_disk = self
-            .broker_that_can_lose_its_disk()
-            .await
-            .filter(|id| stopped.contains(id) && self.random.chance(40));
-        let way = match self.random.pick(&self.saved) {
-            SavedMetadata::Snapshot(path) => {
-                RestoreMethod::Snapshot { path, raises_revision: self.random.chance(60) }
-            }
-            SavedMetadata::Volume(path) => RestoreMethod::Volume { path, catches_up: self.random.chance(70) },
-            SavedMetadata::Backup(_) if self.random.chance(20) => RestoreMethod::DeletedKeys,
-            SavedMetadata::Backup(path) if self.random.chance(50) => RestoreMethod::Replace(path),
-            SavedMetadata::Backup(path) => RestoreMethod::Lost(self.random.chance(70).then_some(path)),
-        };
-        Restore { way, stopped, new_disk }
-    }
-
     /// Stops these brokers at once.
     pub(super) fn stop(&mut self, brokers: &[i32]) {
         brokers.iter().for_each(|id| self.cluster.at(*id).signal(rustix::process::Signal::TERM));
@@ -123,7 +81,6 @@ impl Operator {
         // The operator has given these up. One that comes back may have any setting of its past.
         self.records.topics().retain(|_, topic| !topic.is_deleted);
         for topic in self.records.topics().values_mut() {
-            topic.was_restored = true;
             topic.may_have_unknown_expiry |= !matches!(way, RestoreMethod::Replace(_));
         }
 

@@ -1,7 +1,7 @@
 //! Tiered topics, and a store that goes away.
 
 use harness::bucket::Bucket;
-use harness::load::tiers::{self, Outage};
+use harness::load::tiers;
 
 use super::Operator;
 use super::records::BROKEN;
@@ -48,13 +48,6 @@ impl Operator {
             for (partition, first) in firsts.unwrap_or_default() {
                 tiers::until_evicted(&self.cluster.answering(), &name, partition, first + 1).await;
             }
-        }
-    }
-
-    pub(super) fn store_may_go_away(&mut self) {
-        if self.random.chance(25) {
-            let outage = self.random.pick(&Outage::ALL);
-            self.bucket.iter().for_each(|bucket| outage.begin(bucket));
         }
     }
 
