@@ -277,7 +277,8 @@ async fn begin(
             return Ok(None);
         }
         let is_unasked = |id| gone.contains(&id) && !is_leaving(image, id);
-        let mut change = balancer.admin.decide_reassignment(image, request, false)?;
+        // The plan keeps the replication factor that a running move aims at, which may be a new one.
+        let mut change = balancer.admin.decide_reassignment(image, request, true)?;
         if let Some(change) = &mut change {
             change.value.value.displaced = displaced(now, request.target.as_deref(), is_unasked);
         }
@@ -388,9 +389,21 @@ fn waits_for_others(state: &PartitionImage) -> bool {
         && !target_replicas(state).iter().all(is_in_sync)
 }
 
+/// Whether a reassignment waits for a new replica on a leaving broker that is offline, or has a disk that is
+/// full or has failed.
+fn waits_for_lost_broker(image: &ClusterImage, state: &PartitionImage, leaves: IsLeaving<'_>) -> bool {
+    state.arriving().any(|id| leaves(id) && !kept_logs::shows_all_logs(image, id))
+}
+
+fn raises_replication_factor(state: &PartitionImage) -> bool {
+    target_replicas(state).len() > state.original_replicas().len()
+}
+
 /// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so
-/// that the next plan chooses another target; and moves to a leaving broker that is offline, or has a disk
-/// that is full or has failed.
+/// that the next plan chooses another target; and moves for which [`waits_for_lost_broker`] holds.
+///
+/// A move that raises the replication factor is never cancelled, because nobody would repeat it. The plan
+/// replaces the lost broker in its target instead.
 fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Reassign> {
     image
         .partitions()
@@ -408,9 +421,10 @@ fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Rea
             let is_offline = |id: &BrokerId| {
                 !image.brokers.contains_key(id) || (!takes_records(image, *id) && has_other_target())
             };
-            let is_given_up = |id: &BrokerId| leaves(*id) && !kept_logs::shows_all_logs(image, *id);
-            state.arriving().any(|id| is_given_up(&id) || (is_left && is_offline(&id)))
+            waits_for_lost_broker(image, state, leaves)
+                || (is_left && state.arriving().any(|id| is_offline(&id)))
         })
+        .filter(|(_, _, state)| !raises_replication_factor(state))
         .map(|(topic, partition, _)| Reassign { topic: topic.name.as_str().into(), partition, target: None })
         .collect()
 }
@@ -443,7 +457,8 @@ pub(super) fn placed(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Partiti
     let place = |(topic, partition, state): (&TopicImage, i32, &PartitionImage)| {
         let replicas = target_replicas(state);
         // If one of the brokers that it waits for leaves too, another target completes the reassignment.
-        let is_stuck = waits_for_others(state) && replicas.iter().any(|id| leaves(*id));
+        let is_stuck = (waits_for_others(state) && replicas.iter().any(|id| leaves(*id)))
+            || (raises_replication_factor(state) && waits_for_lost_broker(image, state, leaves));
         let is_moving = (reassignment::in_progress(state) && !is_stuck)
             // Without a leader, no new replica can get the records.
             || election::leader_now(image, state).is_none();

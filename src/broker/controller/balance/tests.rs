@@ -167,6 +167,25 @@ fn move_to_a_broker_that_has_left_is_cancelled() {
 }
 
 #[test]
+fn move_to_more_replicas_gets_another_target_in_place_of_a_broker_that_has_left() {
+    let entry = |id| ReplicaEntry { id: BrokerId(id), epoch: BrokerEpoch(1) };
+    let mut image = image(&[1, 2, 3], &[4], &[4], &[]);
+    let growing = PartitionImage {
+        leader: Some(entry(3)),
+        replicas: ids(&[1, 4, 3]),
+        isr: vec![entry(3), entry(1)],
+        adding: ids(&[1, 4]),
+        ..PartitionImage::assigned(Vec::new())
+    };
+    put(&mut image, growing);
+    assert_eq!(unreachable_additions(&image).len(), 0);
+
+    let members = super::members(&image, &BTreeSet::new(), &|id| is_leaving(&image, id));
+    let plan = balance::plan(&members, &placed(&image), Goal::Leave, 10);
+    assert_eq!(plan.moves[0].replicas, ids(&[1, 2, 3]));
+}
+
+#[test]
 fn move_to_a_leaving_broker_is_cancelled_if_one_of_its_disks_is_full() {
     let moving = PartitionImage {
         replicas: ids(&[3, 1, 2]),
