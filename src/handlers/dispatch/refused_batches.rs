@@ -15,10 +15,12 @@ use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
+use std::time::Duration;
 
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::records::batch::BatchHeader;
 use parking_lot::Mutex;
+use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Maximum number of batches that are remembered for one connection: usually, they belong to partitions of
@@ -26,6 +28,8 @@ use uuid::Uuid;
 const BATCHES_MAX: usize = 4_096;
 /// An idempotent producer has at most five batches of a partition in flight.
 const LATER_BATCHES_MAX: u8 = 4;
+/// The batches that have waited behind a refused one are refused too, and noted, within this time.
+const NOTED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A batch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -33,6 +37,8 @@ pub struct SequencedBatch {
     producer: i64,
     epoch: i16,
     sequence: i32,
+    /// The sequence of the producer's next batch.
+    next_sequence: i32,
 }
 
 impl SequencedBatch {
@@ -42,6 +48,7 @@ impl SequencedBatch {
             producer: header.producer_id,
             epoch: header.producer_epoch,
             sequence: header.base_sequence,
+            next_sequence: header.last_sequence().saturating_add(1),
         })
     }
 }
@@ -66,6 +73,10 @@ struct Refusals {
     epoch: i16,
     first_sequence: i32,
     last_sequence: i32,
+    /// The sequence that follows the last refused batch.
+    next_sequence: i32,
+    /// When a batch was last refused.
+    noted_at: Instant,
     /// How many more batches may have been in flight behind one with a retriable error. A client that sends
     /// more, or repeats them, has given that one up, and needs OUT_OF_ORDER_SEQUENCE_NUMBER to begin a new
     /// epoch.
@@ -75,26 +86,30 @@ struct Refusals {
 }
 
 impl Refusals {
-    const fn of(batch: &SequencedBatch) -> Self {
+    const fn of(batch: &SequencedBatch, now: Instant) -> Self {
         Self {
             epoch: batch.epoch,
             first_sequence: batch.sequence,
             last_sequence: batch.sequence,
+            next_sequence: batch.next_sequence,
+            noted_at: now,
             later_batches: 0,
             first_later_sequence: None,
         }
     }
 
-    fn add(&mut self, batch: &SequencedBatch, error: ErrorCode) {
+    fn add(&mut self, batch: &SequencedBatch, error: ErrorCode, now: Instant) {
         if batch.epoch < self.epoch {
             return;
         }
         if batch.epoch > self.epoch {
-            *self = Self::of(batch);
+            *self = Self::of(batch, now);
         }
 
         self.first_sequence = self.first_sequence.min(batch.sequence);
         self.last_sequence = self.last_sequence.max(batch.sequence);
+        self.next_sequence = self.next_sequence.max(batch.next_sequence);
+        self.noted_at = now;
         if error.retriable() {
             self.later_batches = LATER_BATCHES_MAX;
             self.first_later_sequence = None;
@@ -114,6 +129,12 @@ impl Refusals {
 
     const fn begin_before(self, batch: &SequencedBatch) -> bool {
         self.epoch == batch.epoch && self.first_sequence < batch.sequence
+    }
+
+    /// Whether the producer has gone on with another leader, and comes back with `batch`. Otherwise all
+    /// batches before it would have come through this connection.
+    fn are_outdated_by(self, batch: &SequencedBatch, now: Instant) -> bool {
+        self.epoch == batch.epoch && batch.sequence > self.next_sequence && now > self.noted_at + NOTED_WITHIN
     }
 
     fn end_after(self, batch: &SequencedBatch) -> bool {
@@ -136,7 +157,15 @@ impl RefusedBatches {
         if self.is_empty() {
             return None;
         }
-        let refusals = *self.batches.lock().get(&self.key(to, batch))?;
+
+        let key = self.key(to, batch);
+        let mut batches = self.batches.lock();
+        let refusals = *batches.get(&key)?;
+        if refusals.are_outdated_by(batch, Instant::now()) {
+            batches.remove(&key);
+            self.count.store(batches.len(), Ordering::Release);
+            return None;
+        }
         refusals.begin_before(batch).then_some(refusals.first_sequence)
     }
 
@@ -168,7 +197,8 @@ impl RefusedBatches {
             return;
         }
 
-        batches.entry(key).or_insert_with(|| Refusals::of(batch)).add(batch, error);
+        let now = Instant::now();
+        batches.entry(key).or_insert_with(|| Refusals::of(batch, now)).add(batch, error, now);
         self.count.store(batches.len(), Ordering::Release);
     }
 
@@ -189,7 +219,7 @@ mod tests {
     const RETRIABLE: ErrorCode = ErrorCode::NotEnoughReplicas;
 
     fn batch(epoch: i16, sequence: i32) -> SequencedBatch {
-        SequencedBatch { producer: 7, epoch, sequence }
+        SequencedBatch { producer: 7, epoch, sequence, next_sequence: sequence + 6 }
     }
 
     #[test]
@@ -204,6 +234,16 @@ mod tests {
         assert_eq!(refused.comes_before(TO, &batch(0, 3)), Some(0));
         assert_eq!(refused.comes_before(Destination { index: 2, ..TO }, &batch(0, 3)), None);
         assert_eq!(refused.comes_before(TO, &SequencedBatch { producer: 8, ..batch(0, 3) }), None);
+    }
+
+    #[test]
+    fn producer_that_comes_back_from_another_leader_need_not_repeat_its_refused_batch() {
+        let now = Instant::now();
+        let refusals = Refusals::of(&batch(0, 3), now);
+        let later = now + 2 * NOTED_WITHIN;
+        assert!(refusals.are_outdated_by(&batch(0, 10), later));
+        assert!(!refusals.are_outdated_by(&batch(0, 9), later), "it follows the refused batch");
+        assert!(!refusals.are_outdated_by(&batch(0, 10), now), "the batch between them may not be noted yet");
     }
 
     #[test]
