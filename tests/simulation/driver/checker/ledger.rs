@@ -181,6 +181,8 @@ impl Ledger {
         let log = self.log(topic);
         let Some(exposure) = log.exposure.take() else { return false };
         log.known.retain(|offset, _| *offset < end && !exposure.missing.contains(offset));
+        // New records may have got the offsets of trimmed ones.
+        log.trim_requested = 0;
         log.trimmed = 0;
         exposure.has_lost
     }

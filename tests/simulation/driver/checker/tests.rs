@@ -150,6 +150,18 @@ fn only_copy_may_lose_records_until_its_repair_but_keeps_the_committed_offsets()
 }
 
 #[test]
+fn trim_before_the_loss_of_the_only_copy_excuses_no_later_record() {
+    let mut ledger = ledger(false, &[value(0); 3]);
+    ledger.request_trim(TOPIC, 3);
+    ledger.expose(TOPIC, 0);
+    ledger.end_exposure(TOPIC, 0);
+
+    let new = ledger.send(TOPIC, value(0));
+    ledger.acknowledge(new, 0).unwrap();
+    assert_eq!(broken(ledger.read(TOPIC, &read(&[]))), Some(Rule::LostRecord));
+}
+
+#[test]
 fn committed_offset_is_the_confirmed_one_or_an_unconfirmed_one() {
     let mut commits = Commits::default();
     assert_eq!(broken(commits.fetched("the offset", 3, true)), Some(Rule::WrongCommittedOffset));

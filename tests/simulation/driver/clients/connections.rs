@@ -87,6 +87,12 @@ impl Connections {
         request: &R,
         version: i16,
     ) -> Result<R::Response, Failure> {
+        let broker = self.find(coordinator).await?;
+        self.call(broker, request, version).await
+    }
+
+    /// The broker that is a coordinator. The first question of its kind creates an internal topic.
+    pub async fn find(&mut self, coordinator: Coordinator<'_>) -> Result<Broker, Failure> {
         let key = match coordinator {
             Coordinator::Group(group) => (0, group.to_owned()),
             Coordinator::Transactions(id) => (1, id.to_owned()),
@@ -97,7 +103,7 @@ impl Connections {
             succeeded(found.error_code)?;
             self.coordinators.insert(key.clone(), found.node_id.0 as Broker);
         }
-        self.call(self.coordinators[&key], request, version).await
+        Ok(self.coordinators[&key])
     }
 
     /// The leader of a topic as far as the clients know, and its partition.

@@ -12,7 +12,7 @@ mod waiting;
 use std::cell::{Cell, RefCell};
 use std::collections::BTreeMap;
 
-pub use connections::{Connections, Failure, Partition, REQUEST_TIMEOUT, View, name, succeeded};
+pub use connections::{Connections, Coordinator, Failure, Partition, REQUEST_TIMEOUT, View, name, succeeded};
 use producer::Writes;
 pub use producer::{OLD_PRODUCE, produce_request};
 pub use share::begin_at_earliest;

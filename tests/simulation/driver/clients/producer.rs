@@ -9,6 +9,7 @@ use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::transactions::InitProducerId;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 
+use super::waiting::Setback;
 use super::{Clients, Connections, Failure, Need, name, succeeded};
 use crate::checker::{Content, RecordId, Rule, TransactionId};
 use crate::history::{Topic, TopicKind};
@@ -175,16 +176,18 @@ async fn send_new(connections: &mut Connections, topic: Topic, acks: i16) -> Res
 /// producer, and a new one then takes its place.
 pub async fn idempotent(clients: &'static Clients, topic: Topic) {
     let mut connections = Connections::new(clients);
+    let mut setback = Setback::default();
     loop {
-        let failure = write_in_sequence(&mut connections, topic).await;
+        let failure = write_in_sequence(&mut connections, topic, &mut setback).await;
         if clients.has_kept_offsets(topic) {
             fail(Rule::FatalError.broken(format!("the idempotent producer of {topic} has got {failure}")));
         }
+        setback.note(&clients.waits, "the idempotent producer", Need::Topic(topic), failure);
         clients.until_live(topic).await;
     }
 }
 
-async fn write_in_sequence(connections: &mut Connections, topic: Topic) -> Failure {
+async fn write_in_sequence(connections: &mut Connections, topic: Topic, setback: &mut Setback) -> Failure {
     let init = async |connections: &mut Connections| {
         let response = connections.call_any(&InitProducerId::default(), 4).await?;
         succeeded(response.error.code()).map(|()| response.producer)
@@ -204,6 +207,7 @@ async fn write_in_sequence(connections: &mut Connections, topic: Topic) -> Failu
         if let Err(failure) = connections.persist("Produce", Need::Topic(topic), send).await {
             return failure;
         }
+        setback.end();
         sequence += batch.ids.len() as i32;
     }
 }

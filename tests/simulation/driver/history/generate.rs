@@ -150,6 +150,11 @@ impl Generator {
 
     /// Lets the clients write something that the accident can harm, and takes the copy that it puts back.
     fn prepare(&mut self, accident: &Accident, actions: &[Maker<Action>]) {
+        match accident {
+            Accident::BucketHangs | Accident::BucketFails => self.ensure_topic(TopicKind::Tiered),
+            Accident::ClockJumps { .. } => self.ensure_topic(TopicKind::LogAppendTime),
+            _ => {}
+        }
         self.steps.push(Step::Wait(self.random.between(3, 12)));
         let copy = match accident {
             Accident::DiskRestored { broker, .. } => Step::Snapshot(*broker),
@@ -162,6 +167,16 @@ impl Generator {
             self.some_actions(actions);
         }
         self.steps.push(Step::Wait(self.random.between(3, 20)));
+    }
+
+    /// Creates a topic of this kind as the focus, unless the history has created one.
+    fn ensure_topic(&mut self, kind: TopicKind) {
+        if !self.steps.iter().any(|step| step.creates(kind)) {
+            let topic = Topic(self.topics.len() as u16);
+            let settings = TopicSettings { kind, ..self.new_topic(topic) };
+            self.focus.topic = topic;
+            self.steps.push(Step::Operator(Action::Create { topic, settings }));
+        }
     }
 
     /// Lets the accident begin, often when a leader is far ahead of its followers.
@@ -301,18 +316,22 @@ impl Generator {
     }
 
     fn creation_of(&mut self, topic: Topic) -> Action {
+        Action::Create { topic, settings: self.new_topic(topic) }
+    }
+
+    /// Lets later steps name a topic, and chooses its settings.
+    fn new_topic(&mut self, topic: Topic) -> TopicSettings {
         use TopicKind::{Compacted, LogAppendTime, Plain, Tiered};
 
         self.topics.push(topic);
         let replicas = self.random.pick(&[1, 2, 2, 3, 3, 3]);
-        let settings = TopicSettings {
+        TopicSettings {
             kind: self.random.pick(&[Plain, Plain, LogAppendTime, Compacted, Compacted, Tiered]),
             replicas,
             min_isr: self.random.pick(&[1, 2, 2]).min(replicas),
             segment_bytes: self.random.pick(&[2_000, 8_000, 8_000, 1 << 20]),
             has_transactions: replicas > 1 && self.random.chance(70),
-        };
-        Action::Create { topic, settings }
+        }
     }
 
     fn file_damage(&mut self) -> Accident {

@@ -59,7 +59,7 @@ pub enum Step {
     /// An accident begins. If another one lasts, that one is healed first.
     Accident(Accident),
     Operator(Action),
-    /// A fault of links ends, and nobody looks at the cluster before the next [`Step::Heal`].
+    /// A fault of links ends, and no replica is read before the next [`Step::Heal`].
     MendLinks,
     /// The accident ends, the operator follows the advice of health, and every replica is read. The history
     /// also ends like this.
@@ -309,6 +309,10 @@ pub enum Action {
 }
 
 impl Step {
+    fn creates(&self, kind: TopicKind) -> bool {
+        matches!(self, Self::Operator(Action::Create { settings, .. }) if settings.kind == kind)
+    }
+
     /// The brokers that the step names.
     fn brokers(&self) -> Vec<Broker> {
         match self {
@@ -382,10 +386,7 @@ impl History {
     }
 
     pub fn has_tiered_topic(&self) -> bool {
-        self.steps.iter().any(|step| match step {
-            Step::Operator(Action::Create { settings, .. }) => settings.kind == TopicKind::Tiered,
-            _ => false,
-        })
+        self.steps.iter().any(|step| step.creates(TopicKind::Tiered))
     }
 }
 

@@ -32,7 +32,8 @@ enum Harm {
 }
 
 impl Operator {
-    pub(super) async fn cause(&self, accident: &Accident) -> io::Result<()> {
+    /// Returns whether the accident has happened. It is left out if it has lost its topic or its copy.
+    pub(super) async fn cause(&self, accident: &Accident) -> io::Result<bool> {
         let cluster = self.cluster;
         self.change_trouble(|trouble| {
             trouble.brokers.extend(self.victims(accident));
@@ -71,15 +72,15 @@ impl Operator {
                 self.change_files(broker, Harm::AllTopics, outage, || Disk(broker).restore_snapshot())
                     .await?;
             }
-            Accident::DiskRestored { .. } => {}
+            Accident::DiskRestored { .. } => return Ok(false),
             Accident::FolderRemoved { topic, replica, outage } => {
-                let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
+                let Some(broker) = self.replica(topic, replica).await else { return Ok(false) };
                 let folder = Disk(broker).folder_of(topic);
                 let remove = || if folder.exists() { fs::remove_dir_all(&folder) } else { Ok(()) };
                 self.change_files(broker, Harm::Topic(topic), outage, remove).await?;
             }
             Accident::FileDamaged { topic, replica, ref ending, file, fault, outage } => {
-                let Some(broker) = self.replica(topic, replica).await else { return Ok(()) };
+                let Some(broker) = self.replica(topic, replica).await else { return Ok(false) };
                 if outage == Outage::Nobody && fault != FileFault::Removed {
                     self.let_cache_age().await;
                 }
@@ -105,14 +106,14 @@ impl Operator {
             Accident::EtcdRestored if Disk(ETCD).has_snapshot() => {
                 self.replace_etcd(Disk::restore_snapshot).await?
             }
-            Accident::EtcdRestored => {}
+            Accident::EtcdRestored => return Ok(false),
             Accident::BackupRestored { loses_etcd, ref stopped } => {
-                self.restore_old_backup(loses_etcd, stopped).await?;
+                return self.restore_old_backup(loses_etcd, stopped).await;
             }
             Accident::BucketHangs => world::with(|world| world.bucket = Volume::Hangs),
             Accident::BucketFails => world::with(|world| world.bucket = Volume::Fails),
         }
-        Ok(())
+        Ok(true)
     }
 
     /// Ends an accident, except that servers may have to be started afterwards.
@@ -294,6 +295,7 @@ impl Operator {
 
     /// Makes room with a trim alone. The disks grow only when no broker reports a full one any more.
     async fn trim_flood(&self) -> io::Result<()> {
+        self.cluster.start_all().await;
         self.insist(&format!("topic trim {FLOOD} --before end --yes")).await;
         self.until_no_disk_is_full().await;
         self.cluster.brokers().try_for_each(|broker| Disk(broker).grow())?;

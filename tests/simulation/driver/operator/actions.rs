@@ -213,6 +213,10 @@ impl Operator {
     }
 
     async fn prefer(&self, topic: Topic, broker: Broker) -> bool {
+        // The replicas of a partition that moves are both its old and its new ones.
+        if self.reassignments().await.is_ok_and(|moving| moving.contains(&topic.to_string())) {
+            return false;
+        }
         let Some(Partition { mut replicas, .. }) = self.look_at(topic).await else { return false };
         let place = replicas.iter().position(|replica| *replica == broker).unwrap_or(0);
         replicas[place] = replicas[0];

@@ -36,6 +36,7 @@ impl Operator {
         })
         .await;
         self.persist_in(async || self.check_replicas().await).await;
+        self.persist_in(async || self.check_deletions().await).await;
         self.insist("cluster elect").await;
         self.were_several_down.set(false);
         self.persist_in(async || self.check_deliveries(&ends)).await;
@@ -46,6 +47,16 @@ impl Operator {
         }
         self.has_seen_loss.set(false);
         self.clients.pace.set(Pace::Usual);
+    }
+
+    /// Waits until the next accident cannot hit the only replica in sync, unless a partition has no other.
+    pub(super) async fn until_records_have_two_copies(&self) {
+        self.persist_in(async || {
+            let partitions = self.look().await?;
+            let single = partitions.iter().find(|one| one.isr.len() < one.replicas.len().min(2));
+            single.map_or(Ok(()), |single| Err(format!("only one replica is in sync: {single:?}")))
+        })
+        .await;
     }
 
     /// The topics that are being moved.
@@ -159,6 +170,15 @@ impl Operator {
             }
         }
         Ok(())
+    }
+
+    /// Checks that the brokers list no topic that the operator has deleted.
+    async fn check_deletions(&self) -> Result<(), String> {
+        let live: Vec<String> = self.clients.live_topics().iter().map(Topic::to_string).collect();
+        let partitions = self.look().await?;
+        let deleted =
+            partitions.iter().find(|one| !one.topic.starts_with("__") && !live.contains(&one.topic));
+        deleted.map_or(Ok(()), |deleted| Err(format!("{} is not deleted", deleted.topic)))
     }
 
     /// Checks that the share group has got each record before these ends that is still there (rule G4).

@@ -8,7 +8,7 @@ use world::{ETCD, ROOT};
 
 use super::Operator;
 use super::actions::configuration;
-use crate::clients::{Presence, TopicState};
+use crate::clients::{Connections, Coordinator, GROUP, Need, Presence, TopicState};
 use crate::cluster::{Disk, Output, address};
 use crate::history::{Action, Broker, Topic};
 use crate::journal::{now, pause};
@@ -29,6 +29,13 @@ impl Operator {
         if !self.owes_administration() {
             return None;
         }
+        // A client may need these topics for the first time at any moment, also just before the restore.
+        let mut connections = Connections::new(self.clients);
+        for coordinator in [Coordinator::Group(GROUP), Coordinator::Transactions(GROUP)] {
+            let find = async |connections: &mut Connections| connections.find(coordinator).await;
+            connections.persist("FindCoordinator", Need::InternalTopics, find).await.ok()?;
+        }
+
         let backup = Backup {
             folder: format!("{ROOT}/backups-{}", now().as_millis()),
             internal_partitions: self.internal_partitions().await?,
@@ -50,11 +57,11 @@ impl Operator {
         self.restore(&format!("{} --replace", backup.folder)).await.succeeded
     }
 
-    /// Restores the last backup, which lacks all that has happened since.
-    pub(super) async fn restore_old_backup(&self, loses_etcd: bool, stopped: &[Broker]) -> io::Result<()> {
-        let Some(backup) = self.backup.take() else { return Ok(()) };
+    /// Restores the last backup, which lacks all that has happened since. Returns whether it was restored.
+    pub(super) async fn restore_old_backup(&self, loses_etcd: bool, stopped: &[Broker]) -> io::Result<bool> {
+        let Some(backup) = self.backup.take() else { return Ok(false) };
         if !self.can_catch_up_from(&backup) || !self.has_all_internal_topics(&backup).await {
-            return Ok(());
+            return Ok(false);
         }
         self.expect_state_of(&backup);
         self.change_trouble(|trouble| {
@@ -68,7 +75,7 @@ impl Operator {
         let replace = if loses_etcd { "" } else { "--replace" };
         self.insist_on_restore(&format!("{} {replace}", backup.folder)).await;
         self.change_trouble(|trouble| trouble.etcd = !stopped.is_empty());
-        Ok(())
+        Ok(true)
     }
 
     pub(super) async fn replace_etcd(&self, change: fn(Disk) -> io::Result<()>) -> io::Result<()> {
@@ -151,8 +158,7 @@ impl Operator {
     /// An internal topic that a backup lacks would become a stray.
     async fn has_all_internal_topics(&self, backup: &Backup) -> bool {
         pause(2000).await;
-        let may_create_topic = self.clients.waits.open().iter().any(|wait| wait.need.topic().is_none());
-        !may_create_topic && self.internal_partitions().await == Some(backup.internal_partitions)
+        self.internal_partitions().await == Some(backup.internal_partitions)
     }
 
     async fn internal_partitions(&self) -> Option<usize> {

@@ -5,7 +5,7 @@ use std::time::Duration;
 use super::{Operator, REPLICAS};
 use crate::checker::Rule;
 use crate::clients::{Connections, Failure, Need, Pace, Partition, REQUEST_TIMEOUT, Wait};
-use crate::history::{Accident, Action, Broker, Topic, TopicKind};
+use crate::history::{Accident, Action, Broker, LinkFault, Topic, TopicKind};
 use crate::journal::{check, fail, now, pause, wall_clock};
 
 /// How long after the last failure or return of a server the clients must be served again.
@@ -81,14 +81,15 @@ impl Operator {
         Some(since)
     }
 
-    /// A leader that is cut off waits for the operator if its hand-over would lose a backlog of records with
-    /// `acks=1` (rule L15). Health then advises a drain.
+    /// A leader that is cut off goes on while a follower restarts, and so collects a backlog of records with
+    /// `acks=1`. A hand-over would lose them, so health advises a drain instead (rule L15).
     async fn drain_cut_off_leader(&self, waits: &[Wait]) {
         let Some(Accident::Links { from, .. }) = *self.accident.borrow() else { return };
         let has_acks_1 = |topic| self.clients.topic(topic).is_some_and(|state| state.has_acks_1);
-        let may_have_backlog = waits
-            .iter()
-            .any(|wait| now() - wait.owed_since > UNNOTICED_MAX && wait.need.topic().is_some_and(has_acks_1));
+        let may_have_backlog = self.were_several_down.get()
+            && waits.iter().any(|wait| {
+                now() - wait.owed_since > UNNOTICED_MAX && wait.need.topic().is_some_and(has_acks_1)
+            });
         if may_have_backlog
             && self.health().await.is_some_and(|health| health.reports(from, "leader_cut_off"))
         {
@@ -136,6 +137,7 @@ impl Operator {
     fn owes_transactions(&self, topic: Topic) -> bool {
         let leader = self.clients.view.borrow().partitions.get(&topic.to_string()).and_then(|one| one.leader);
         let may_be_cut_off = match (&*self.accident.borrow(), leader) {
+            (Some(Accident::Links { fault: LinkFault::Slow, .. }), _) => false,
             (Some(Accident::Links { from, to, .. }), Some(leader)) => leader == *from || to.contains(&leader),
             _ => false,
         };

@@ -120,15 +120,21 @@ impl Operator {
             Step::Backup => drop(self.backup.replace(self.back_up().await)),
             Step::Accident(accident) => {
                 self.accident.replace(Some(accident.clone()));
-                self.intervene(self.cause(accident)).await?;
+                if !self.intervene(self.cause(accident)).await? {
+                    note("the accident is left out");
+                    self.accident.take();
+                    self.change_trouble(|trouble| *trouble = Trouble::default());
+                    self.replicas_before.take();
+                }
             }
             Step::Operator(action) => {
-                let is_done = self.intervene(self.act(action)).await;
-                if is_done && let Some(accident) = &*self.accident.borrow() {
+                if !self.intervene(self.act(action)).await {
+                    note("the action is left out, or has not succeeded");
+                } else if let Some(accident) = &*self.accident.borrow() {
                     note_meeting(name_of(accident), name_of(action));
                 }
             }
-            Step::MendLinks => self.mend_links(),
+            Step::MendLinks => self.mend_links().await,
             Step::Heal => self.heal().await?,
         }
         Ok(())
@@ -149,13 +155,17 @@ impl Operator {
         }
     }
 
-    fn mend_links(&self) {
-        if self.accident.borrow_mut().take_if(|accident| matches!(accident, Accident::Links { .. })).is_some()
-        {
-            self.cluster.relay.mend();
-            self.change_trouble(|trouble| trouble.brokers.retain(|one| self.cluster.process(*one).is_none()));
-            self.replicas_before.take();
+    async fn mend_links(&self) {
+        let has_only_broken_links = matches!(*self.accident.borrow(), Some(Accident::Links { .. }))
+            && self.trouble.borrow().brokers.iter().all(|broker| self.cluster.process(*broker).is_some());
+        if !has_only_broken_links {
+            return;
         }
+        self.cluster.relay.mend();
+        self.accident.take();
+        self.change_trouble(|trouble| *trouble = Trouble::default());
+        self.replicas_before.take();
+        self.until_records_have_two_copies().await;
     }
 
     async fn heal(&self) -> io::Result<()> {
