@@ -24,8 +24,9 @@ const RELEASE: i8 = 2;
 
 pub async fn run(clients: &'static Clients, topic: Topic) {
     clients.deliveries.borrow_mut().insert(topic, Deliveries::default());
-    let connections = Connections::new(clients);
-    tokio::join!(stay_in_group(clients, topic), Session::new(connections, topic).work());
+    let mut member = Member::new(clients, topic);
+    member.await_assignment().await;
+    tokio::join!(member.stay(), Session::new(Connections::new(clients), topic).work());
 }
 
 /// Lets the group begin with the oldest records. A broker that has not seen this would begin at the end.
@@ -40,19 +41,50 @@ pub async fn begin_at_earliest(connections: &mut Connections) -> Result<(), Fail
     succeeded(connections.call_any(&request, 1).await?.responses[0].error_code)
 }
 
-async fn stay_in_group(clients: &'static Clients, topic: Topic) {
-    let mut connections = Connections::new(clients);
-    let topic_names = Some(vec![topic.to_string().into()]);
-    let mut request =
-        ShareGroupHeartbeat { group: GROUP.into(), member: MEMBER.into(), topic_names, ..Default::default() };
-    loop {
+/// The membership in the group.
+struct Member {
+    connections: Connections,
+    topic: Topic,
+    epoch: i32,
+}
+
+impl Member {
+    const fn new(clients: &'static Clients, topic: Topic) -> Self {
+        Self { connections: Connections::new(clients), topic, epoch: 0 }
+    }
+
+    /// Joins the group. Until the partition is assigned, the coordinator may initialize its state again.
+    async fn await_assignment(&mut self) {
+        let _waiting = self.connections.clients.waits.begin("the share assignment", Need::Topic(self.topic));
+        while !self.heartbeat().await {
+            pause(1000).await;
+        }
+    }
+
+    async fn stay(mut self) {
+        loop {
+            pause(4000).await;
+            self.heartbeat().await;
+        }
+    }
+
+    /// Returns whether the response has assigned a partition.
+    async fn heartbeat(&mut self) -> bool {
+        let request = ShareGroupHeartbeat {
+            group: GROUP.into(),
+            member: MEMBER.into(),
+            epoch: self.epoch,
+            topic_names: Some(vec![self.topic.to_string().into()]),
+            ..Default::default()
+        };
         let heartbeat = async |connections: &mut Connections| {
             let response = connections.call_coordinator(Coordinator::Group(GROUP), &request, 1).await?;
-            succeeded(response.error.code()).map(|()| response.epoch)
+            succeeded(response.error.code()).map(|()| response)
         };
-        request.epoch =
-            connections.persist("ShareGroupHeartbeat", Need::InternalTopics, heartbeat).await.unwrap_or(0);
-        pause(4000).await;
+        let response = self.connections.persist("ShareGroupHeartbeat", Need::InternalTopics, heartbeat).await;
+        self.epoch = response.as_ref().map_or(0, |response| response.epoch);
+        response
+            .is_ok_and(|response| response.assignment.is_some_and(|assigned| !assigned.partitions.is_empty()))
     }
 }
 
