@@ -1,9 +1,11 @@
 //! Idempotent producers: InitProducerId, sequences, epochs, DescribeProducers.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use bytes::Bytes;
 use harness::client::{build, fetch, named, now_ms, produce, values_of};
+use harness::pause;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
 use ketcd::client::messages::describe_producers_request::TopicRequest;
@@ -29,6 +31,13 @@ fn sequenced(id: i64, epoch: i16, sequence: i32, values: &[&str]) -> Bytes {
     let now = now_ms();
     let records: Vec<_> = values.iter().map(|value| (now, *value)).collect();
     build(BatchBuilder::new().producer(id, epoch, sequence), &records)
+}
+
+async fn add_second_partition(peer: &mut BrokerConn, topic: &str) {
+    let wanted =
+        CreatePartitionsTopic::default().with_name(named(topic)).with_count(2).with_assignments(None);
+    let request = CreatePartitionsRequest::default().with_topics(vec![wanted]).with_timeout_ms(LONG_MS);
+    assert_eq!(peer.call_at(&request, 3).await.unwrap().results[0].error_code, 0);
 }
 
 #[tokio::test]
@@ -97,10 +106,7 @@ async fn batch_after_a_refused_batch_is_refused_too() {
         produce(&mut peer, &topic.name, 1, batch(0, "a")).await.error_code,
         UNKNOWN_TOPIC_OR_PARTITION
     );
-    let wanted =
-        CreatePartitionsTopic::default().with_name(named(&topic.name)).with_count(2).with_assignments(None);
-    let request = CreatePartitionsRequest::default().with_topics(vec![wanted]).with_timeout_ms(LONG_MS);
-    assert_eq!(peer.call_at(&request, 3).await.unwrap().results[0].error_code, 0);
+    add_second_partition(&mut peer, &topic.name).await;
     // The client sent this batch before it got the error for the first one; the broker has no state of the
     // producer.
     let response = produce(&mut peer, &topic.name, 1, batch(1, "b")).await;
@@ -113,6 +119,20 @@ async fn batch_after_a_refused_batch_is_refused_too() {
     // On a partition with records a producer may start with any sequence, because its earlier state may have
     // expired.
     assert_eq!(produce(&mut peer, &topic.name, 0, batch(7, "c")).await.error_code, 0);
+}
+
+#[tokio::test]
+async fn producer_that_has_gone_on_with_another_leader_need_not_repeat_its_refused_batch() {
+    let mut peer = peer().await;
+    let topic = topic(&mut peer, "returned").await;
+    let id = init(&mut peer).await;
+    let refused = produce(&mut peer, &topic.name, 1, sequenced(id, 0, 0, &["a"])).await;
+    assert_eq!(refused.error_code, UNKNOWN_TOPIC_OR_PARTITION);
+    add_second_partition(&mut peer, &topic.name).await;
+
+    // Meanwhile another leader takes the sequences 0 to 4, and those records are deleted.
+    pause(Duration::from_millis(1_500)).await;
+    assert_eq!(produce(&mut peer, &topic.name, 1, sequenced(id, 0, 5, &["f"])).await.error_code, 0);
 }
 
 #[tokio::test]
