@@ -200,8 +200,8 @@ impl Operator {
         }
         let undelete = async || {
             let output = self.cluster.ask(&format!("topic undelete {topic}")).await;
-            // The brokers cannot always know that a log is complete, but the ledger notices if it is not.
-            if output.errors.contains("--unclean brings back") {
+            // A replica outside the ISR may have all acknowledged records. The ledger notices if it has not.
+            if output.errors.contains("another disk or a power failure") {
                 return self.cluster.ask(&format!("topic undelete {topic} --unclean")).await;
             }
             // An attempt that got no response may have succeeded.
