@@ -43,8 +43,8 @@ impl Operator {
         }
     }
 
-    /// Waits for the operations that the clients have begun by now, unless the cluster cannot serve them. After
-    /// the jump of a clock, it first waits until the records must have the right time again.
+    /// Waits for the operations that the clients have begun by now, unless the cluster cannot serve them.
+    /// After the jump of a clock, it first waits until the records must have the right time again.
     pub(super) async fn await_service(&self) {
         if matches!(*self.accident.borrow(), Some(Accident::ClockJumps { .. })) {
             let left_ms = self.clients.clocks_settle_at.get() - wall_clock().as_millis() as i64;
