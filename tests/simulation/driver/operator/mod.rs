@@ -123,8 +123,7 @@ impl Operator {
                 if !self.intervene(self.cause(accident)).await? {
                     note("the accident is left out");
                     self.accident.take();
-                    self.change_trouble(|trouble| *trouble = Trouble::default());
-                    self.replicas_before.take();
+                    self.end_trouble();
                 }
             }
             Step::Operator(action) => {
@@ -148,6 +147,7 @@ impl Operator {
         result
     }
 
+    /// Leaves out a broker in trouble, whose pause must not end.
     fn stall(&self, brokers: &[Broker]) {
         let until = world::with(|world| world.now) + SECOND / 2;
         for &broker in brokers.iter().filter(|broker| !self.trouble.borrow().brokers.contains(broker)) {
@@ -155,6 +155,7 @@ impl Operator {
         }
     }
 
+    /// Does nothing while a broker is stopped, so that the next accident heals the cluster first.
     async fn mend_links(&self) {
         let has_only_broken_links = matches!(*self.accident.borrow(), Some(Accident::Links { .. }))
             && self.trouble.borrow().brokers.iter().all(|broker| self.cluster.process(*broker).is_some());
@@ -163,8 +164,7 @@ impl Operator {
         }
         self.cluster.relay.mend();
         self.accident.take();
-        self.change_trouble(|trouble| *trouble = Trouble::default());
-        self.replicas_before.take();
+        self.end_trouble();
         self.until_records_have_two_copies().await;
     }
 
@@ -174,9 +174,7 @@ impl Operator {
             self.repair(accident).await?;
         }
         self.cluster.start_all().await;
-        self.harmed.take();
-        self.change_trouble(|trouble| *trouble = Trouble::default());
-        self.replicas_before.take();
+        self.end_trouble();
         self.intervene(self.finish_actions()).await;
         // A request that was held up may still arrive, and the audit's elections would fence it.
         if let Some(Accident::Links { .. }) = accident {
@@ -193,6 +191,13 @@ impl Operator {
         while begin_at_earliest(&mut connections).await.is_err() {
             connections.back_off().await;
         }
+    }
+
+    /// Notes that all servers and links work again.
+    fn end_trouble(&self) {
+        self.change_trouble(|trouble| *trouble = Trouble::default());
+        self.replicas_before.take();
+        self.harmed.take();
     }
 
     fn change_trouble(&self, change: impl FnOnce(&mut Trouble)) {
