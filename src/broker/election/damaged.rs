@@ -1,5 +1,5 @@
-//! Asks brokers which of their replicas have damaged records, so that a preferred election can skip these
-//! replicas (rule U4).
+//! Asks brokers which of their replicas have damaged records, so that a preferred election or a drain can
+//! skip these replicas (rule U4).
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -49,11 +49,7 @@ pub(crate) async fn with_damaged_preferred(
         .collect();
 
     let reports = on_brokers(peers, brokers).await;
-    let mut holes: BTreeMap<PartitionId, KnownHoles> = BTreeMap::new();
-    for replica in reports.values().flatten() {
-        let partition = (replica.topic_id, replica.partition);
-        holes.entry(partition).or_default().insert(replica.broker, replica.holes.clone());
-    }
+    let holes = by_partition(&reports);
 
     let is_damaged = |id: &PartitionId| {
         let Some(state) = image.partition(id.0, id.1) else { return false };
@@ -62,6 +58,23 @@ pub(crate) async fn with_damaged_preferred(
         is_unknown || holes.get(id).is_some_and(|holes| reassignment::is_preferred_damaged(state, holes))
     };
     partitions.into_iter().filter(is_damaged).collect()
+}
+
+/// The holes that these brokers report. A broker that gives no report counts as having none.
+pub(super) async fn holes_on(
+    peers: &Peers,
+    brokers: BTreeSet<BrokerId>,
+) -> BTreeMap<PartitionId, KnownHoles> {
+    by_partition(&on_brokers(peers, brokers).await)
+}
+
+fn by_partition(reports: &BTreeMap<BrokerId, Vec<DamagedReplica>>) -> BTreeMap<PartitionId, KnownHoles> {
+    let mut holes: BTreeMap<PartitionId, KnownHoles> = BTreeMap::new();
+    for replica in reports.values().flatten() {
+        let partition = (replica.topic_id, replica.partition);
+        holes.entry(partition).or_default().insert(replica.broker, replica.holes.clone());
+    }
+    holes
 }
 
 /// The damaged replicas of each broker that gives its report.

@@ -1,6 +1,7 @@
 //! Hands leaderships over to other brokers while `ketcd.draining` is set, and before this broker stops
 //! (rule U5).
 
+use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 use std::time::Duration;
@@ -14,12 +15,14 @@ use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 use ketcd_metadata::{MetadataError, PartitionOutcome};
 use ketcd_replication::election::{self, LeaderTransfer};
 use ketcd_replication::links::LinkState;
+use ketcd_replication::reassignment::{self, KnownHoles};
 use ketcd_replication::record::PartitionRef;
 use tokio_util::sync::CancellationToken;
 
-use super::Elections;
+use super::{Elections, damaged};
 use crate::context::BrokerContext;
 use crate::context::image_updates::ImageUpdates;
+use crate::context::partitions::PartitionId;
 
 /// Most hand-overs of one batch. The next batch uses the newest image.
 const HAND_OVERS_MAX: usize = 4_096;
@@ -75,12 +78,25 @@ async fn follow_configuration(
     }
 
     if wanted && !elections.is_leaving() {
-        let changes = plan_hand_overs(&elections.cx, image, led, false);
+        let changes = plan_drain(elections, image, led).await;
         if !changes.is_empty() {
             send_hand_overs(&elections.cx, changes).await;
         }
     }
     wanted
+}
+
+/// Returns the hand-overs of a drain. Unlike a stop, a drain can wait for the repair of a damaged replica
+/// (rule U4).
+async fn plan_drain(
+    elections: &Elections,
+    image: &Arc<ClusterImage>,
+    led: &mut SelectedTopics,
+) -> Vec<PartitionChange> {
+    let changes = plan_hand_overs(&elections.cx, image, led, false, &BTreeMap::new());
+    let members = changes.iter().flat_map(|change| &change.value.value.isr).map(|entry| entry.id).collect();
+    let holes = damaged::holes_on(&elections.peers, members).await;
+    if holes.is_empty() { changes } else { plan_hand_overs(&elections.cx, image, led, false, &holes) }
 }
 
 /// Whether `ketcd.draining` is set but the registration does not show it yet, as after a start. This broker
@@ -155,7 +171,7 @@ async fn leave_in_order(elections: &Elections, progress: &AtomicUsize) -> Result
     let mut handed_over = 0;
     let mut led = led_by(elections.cx.id());
     loop {
-        let changes = plan_hand_overs(&elections.cx, &elections.cx.image(), &mut led, true);
+        let changes = plan_hand_overs(&elections.cx, &elections.cx.image(), &mut led, true, &BTreeMap::new());
         if changes.is_empty() {
             break;
         }
@@ -206,12 +222,13 @@ fn led_by(id: BrokerId) -> SelectedTopics {
 }
 
 /// Returns the changes that hand over the partitions that this broker leads and another broker can lead. If
-/// it `stops`, it also leaves their ISRs.
+/// it `stops`, it also leaves their ISRs. No replica takes over that has `holes` which this broker can serve.
 fn plan_hand_overs(
     cx: &BrokerContext,
     image: &Arc<ClusterImage>,
     led: &mut SelectedTopics,
     stops: bool,
+    holes: &BTreeMap<PartitionId, KnownHoles>,
 ) -> Vec<PartitionChange> {
     let mut changes = Vec::new();
     let me = cx.replica_entry();
@@ -223,7 +240,7 @@ fn plan_hand_overs(
             if changes.len() == HAND_OVERS_MAX {
                 return changes;
             }
-            let Some(to) = successor(image, state, me) else {
+            let Some(to) = successor(image, state, me, holes.get(&(topic.id, index))) else {
                 if !stops {
                     changes.extend(hand_over_to_eligible(cx, image.at(topic.id, index), me));
                 }
@@ -268,8 +285,17 @@ fn hand_over_to_eligible(
 }
 
 /// Returns the broker that takes a partition over from `me`, if `me` leads it under this broker epoch.
-fn successor(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> Option<BrokerId> {
-    if state.leader == Some(me) { election::successor(image, state, me.id) } else { None }
+fn successor(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    me: ReplicaEntry,
+    holes: Option<&KnownHoles>,
+) -> Option<BrokerId> {
+    if state.leader != Some(me) {
+        return None;
+    }
+    let is_damaged = |id| holes.is_some_and(|holes| reassignment::is_worse_than_leader(state, holes, id));
+    election::successor_among(image, state, |id| id != me.id && !is_damaged(id))
 }
 
 /// Sends hand-overs and returns how many were written.
@@ -289,7 +315,7 @@ async fn send_hand_overs(cx: &BrokerContext, changes: Vec<PartitionChange>) -> u
 fn relies_on(image: &ClusterImage, state: &PartitionImage, me: ReplicaEntry) -> bool {
     let led_elsewhere = state.leader.is_some_and(|leader| leader.id != me.id && image.is_registered(leader));
     (led_elsewhere && state.isr.iter().any(|entry| entry.id == me.id))
-        || successor(image, state, me).is_some()
+        || successor(image, state, me, None).is_some()
 }
 
 /// The number of partitions for which [`relies_on`] holds.

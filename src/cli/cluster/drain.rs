@@ -212,7 +212,7 @@ fn not_drained(drained: &Drained, replicas: bool) -> Error {
     }
     let cause = format!("broker {broker} still leads {}", count(*waiting, "partition"));
     Error::new(ErrorKind::Temporary, cause)
-        .help("their other replicas are not in sync or not recovered: ketcd cluster health")
+        .help("their other replicas are not in sync, not recovered or damaged: ketcd cluster health")
         .help("wait longer: --wait TIME; or give up: --undo")
 }
 

@@ -330,18 +330,30 @@ fn candidacy(
 /// Returns a replica that can take over the leadership from `from` now, which is the first replica in the
 /// assignment for which [`may_take_over`] holds. A broker that is still recovering logs is chosen last.
 pub fn successor(image: &ClusterImage, state: &PartitionImage, from: BrokerId) -> Option<BrokerId> {
+    successor_among(image, state, |id| id != from)
+}
+
+/// Returns the [`successor`] among the replicas for which `is_wanted` holds.
+pub fn successor_among(
+    image: &ClusterImage,
+    state: &PartitionImage,
+    is_wanted: impl Fn(BrokerId) -> bool,
+) -> Option<BrokerId> {
     let candidates =
-        state.replicas.iter().copied().filter(|id| *id != from && may_take_over(image, state, *id));
+        state.replicas.iter().copied().filter(|id| is_wanted(*id) && may_take_over(image, state, *id));
     candidates.min_by_key(|id| image.recovers_logs(*id))
 }
 
 /// Returns whether the broker `id` may take over the leadership. It must accept leadership, and be a member
 /// of the ISR that has lost no data (rule U4).
 pub fn may_take_over(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> bool {
+    accepts_leadership(image, id) && (is_in_sync(image, state, id) || mutated(Mutation::U4OutsideIsr))
+}
+
+/// Returns whether the broker `id` is a member of the ISR that has lost no data.
+fn is_in_sync(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> bool {
     let mut mine = state.isr.iter().filter(|entry| entry.id == id && state.replicas.contains(&id));
-    accepts_leadership(image, id)
-        && (mine.any(|entry| image.replica_data(*entry) == ReplicaData::Intact)
-            || mutated(Mutation::U4OutsideIsr))
+    mine.any(|entry| image.replica_data(*entry) == ReplicaData::Intact)
 }
 
 /// A request to move the leadership of a partition to another replica.
@@ -371,6 +383,19 @@ pub fn hand_over(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<
     let leads_already = state.leader.is_some_and(|leader| leader.id == to && at.image.is_registered(leader));
     let can_wait = at.image.recovers_logs(to) && hand_over.leaving.is_none();
     if leads_already || can_wait || !may_take_over(at.image, state, to) {
+        return None;
+    }
+    transfer(at, hand_over)
+}
+
+/// Computes the change by which a leader with damaged records hands over to a broker that is draining.
+/// Consumers would otherwise stop at those records until the operator ends the drain (rule U4).
+pub fn hand_over_to_draining(at: PartitionRef<'_>, hand_over: LeaderTransfer<'_>) -> Option<PartitionChange> {
+    let (_, state) = at.found()?;
+    let to = hand_over.to;
+    let live = at.image.brokers.get(&to)?;
+    let can_lead = !live.stopping && live.takes_records() && !at.image.recovers_logs(to);
+    if !live.draining || !can_lead || !is_in_sync(at.image, state, to) {
         return None;
     }
     transfer(at, hand_over)

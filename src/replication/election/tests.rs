@@ -329,6 +329,20 @@ fn successor_is_first_in_sync_replica_in_assignment_order() {
     assert_eq!(successor(&world.image, world.state(), id(1)), None);
 }
 
+#[test]
+fn damaged_leader_hands_over_to_a_draining_broker_but_not_to_a_stopping_one() {
+    let mut world = World::with(&[1, 2], |_| {});
+    let new_leader = |world: &World| {
+        let sender = Precondition::BrokerEpochCurrent(world.me(1));
+        let transfer = LeaderTransfer { to: id(2), sender, leaving: None, min_insync_replicas: 2, why: "" };
+        hand_over_to_draining(world.image.at(crate::testing::topic(), 0), transfer)?.value.value.leader
+    };
+    world.flags(2, true, false);
+    assert_eq!(new_leader(&world), Some(world.me(2)));
+    world.flags(2, true, true);
+    assert_eq!(new_leader(&world), None);
+}
+
 /// Covers scenario N10 of the simulation.
 #[test]
 fn stopping_leader_hands_over_and_leaves_isr() {

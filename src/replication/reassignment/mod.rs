@@ -398,10 +398,16 @@ pub type KnownHoles = BTreeMap<BrokerId, Vec<Range<i64>>>;
 /// not be elected, because consumers would be stuck at those records until it has handed over again
 /// (rule U4).
 pub fn is_preferred_damaged(state: &PartitionImage, holes: &KnownHoles) -> bool {
-    let holes_of = |id: Option<BrokerId>| id.and_then(|id| holes.get(&id)).map_or(&[][..], Vec::as_slice);
-    let of_leader = holes_of(state.leader.map(|leader| leader.id));
-    let of_preferred = holes_of(state.replicas.first().copied());
-    of_preferred.iter().any(|hole| !is_covered(hole, of_leader)) && !mutated(Mutation::U4PrefersDamaged)
+    let preferred = state.replicas.first();
+    preferred.is_some_and(|id| is_worse_than_leader(state, holes, *id))
+        && !mutated(Mutation::U4PrefersDamaged)
+}
+
+/// Returns whether the replica `id` has damaged records that the leader can serve.
+pub fn is_worse_than_leader(state: &PartitionImage, holes: &KnownHoles, id: BrokerId) -> bool {
+    let holes_of = |id: BrokerId| holes.get(&id).map_or(&[][..], Vec::as_slice);
+    let of_leader = state.leader.map_or(&[][..], |leader| holes_of(leader.id));
+    holes_of(id).iter().any(|hole| !is_covered(hole, of_leader))
 }
 
 /// Returns whether all `offsets` lie within `ranges`, which must be sorted by their start.

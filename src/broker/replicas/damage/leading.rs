@@ -57,9 +57,11 @@ impl Replicas {
         let sender = Precondition::BrokerEpochCurrent(me);
         let min_insync_replicas = self.cx.election_rules(&image, topic).min_insync_replicas;
         let why = &format!("broker {} has damaged records", me.id);
-        holes::better_leaders(own, others).into_iter().find_map(|to| {
-            election::hand_over(at, LeaderTransfer { to, sender, leaving: None, min_insync_replicas, why })
-        })
+        let better = holes::better_leaders(own, others).into_iter();
+        let mut transfers =
+            better.map(|to| LeaderTransfer { to, sender, leaving: None, min_insync_replicas, why });
+        let usual = transfers.clone().find_map(|transfer| election::hand_over(at, transfer));
+        usual.or_else(|| transfers.find_map(|transfer| election::hand_over_to_draining(at, transfer)))
     }
 
     /// Raises the log start offset past the oldest segments, whose files no replica has. An operator has
