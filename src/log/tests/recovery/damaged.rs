@@ -109,6 +109,10 @@ fn log_without_its_end_reaches_its_start_offset_even_if_no_record_is_left() {
         let (log, ends) = committed(&fixture);
         let leader_epoch = log.latest_epoch().unwrap();
         log.delete_records_before(at(start), "a test").wait_blocking().unwrap();
+        if lost == 0 {
+            // Without the segment, only the checkpoint that a sync writes has the leader epoch.
+            log.flush().wait_blocking().unwrap();
+        }
         fixture.dirs().housekeep();
         drop(log);
         fixture.crash();
@@ -120,6 +124,7 @@ fn log_without_its_end_reaches_its_start_offset_even_if_no_record_is_left() {
         fixture.open();
         let log = fixture.log(config());
         log.ready().wait_blocking().unwrap_err();
+        eventually_blocking("the writer has ended its job", || log.damage().is_some());
         let expected = Extent { leader_epoch, end: at(start.max(lost)) };
         assert_eq!(log.extent_before_missing_end(), Some(expected), "{start}, {lost}");
     }
