@@ -52,7 +52,7 @@ else
 endif
 
 simulation: build-needs ## Run the program in HISTORIES=n (500) simulated histories from the seed FROM=m, or in FILE=path (see tests/simulation)
-	@HISTORIES='$(HISTORIES)' FROM='$(FROM)' WITH='$(WITH)' FILE='$(FILE)' EARLIER='$(EARLIER)' BUG='$(BUG)' $(SETUP)/simulation.sh
+	@HISTORIES='$(HISTORIES)' FROM='$(FROM)' WITH='$(WITH)' FILE='$(FILE)' EARLIER='$(EARLIER)' $(SETUP)/simulation.sh
 
 sim: build-needs ## Simulate the state machines of a cluster: SEEDS=n seeds on all cores (from FROM=m), or one with its trace (SEED=x); BUG=.. disables a guard
 	@test=$${SEED:+one_seed_prints_its_trace}; KETCD_SIM_SEEDS=$${SEEDS:-100000} KETCD_SIM_FROM=$${FROM:-0} \

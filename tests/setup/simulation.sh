@@ -24,7 +24,7 @@ smoke() {
 build_release() {
     has_simulation || die "the simulation needs Linux on x86-64"
     need_package ip iproute2
-    "$cargo" build --locked --release -p ketcd -p simulation -p scheduler "$@"
+    "$cargo" build --locked --release -p ketcd -p simulation -p scheduler
 }
 
 # Builds the program of an earlier commit, and prints its path.
@@ -33,8 +33,8 @@ earlier_program() {
 }
 
 full() {
-    build_release ${BUG:+--features seeded-bugs}
-    local options=("${results[@]}" ${BUG:+--bug "$BUG"}) files program
+    build_release
+    local options=("${results[@]}") files program
     if [ -n "${EARLIER:-}" ]; then
         program=$(earlier_program "$EARLIER")
         options+=(--program "$program")

@@ -25,7 +25,6 @@ use std::path::PathBuf;
 use std::process::ExitCode;
 
 use clap::Parser;
-use cluster::BrokerOptions;
 use history::History;
 use runner::sandbox::{HISTORY, Sandbox};
 
@@ -51,7 +50,7 @@ enum Role {
         sandbox: Sandbox,
     },
     #[command(hide = true)]
-    Drive(BrokerOptions),
+    Drive(Sandbox),
 }
 
 fn main() -> ExitCode {
@@ -62,7 +61,7 @@ fn main() -> ExitCode {
             write!(io::stdout(), "{}", History::random(seed, rounds)).map(|()| true)
         }
         Role::Keep { logs, sandbox } => sandbox.keep(logs).map(|()| true),
-        Role::Drive(options) => drive(options),
+        Role::Drive(sandbox) => drive(sandbox.log_level),
     };
     match passed {
         Ok(passed) => ExitCode::from(u8::from(!passed)),
@@ -73,12 +72,12 @@ fn main() -> ExitCode {
     }
 }
 
-fn drive(options: BrokerOptions) -> io::Result<bool> {
+fn drive(log_level: String) -> io::Result<bool> {
     // tokio would go on without a client that has panicked.
     std::panic::set_hook(Box::new(|panic| journal::fail(checker::Rule::SimulationFails.broken(panic))));
     world::attach();
     let history = std::fs::read_to_string(HISTORY)?.parse().map_err(io::Error::other)?;
     let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build()?;
-    tokio::task::LocalSet::new().block_on(&runtime, operator::play(&history, options))?;
+    tokio::task::LocalSet::new().block_on(&runtime, operator::play(&history, log_level))?;
     journal::finish(None)
 }

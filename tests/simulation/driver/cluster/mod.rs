@@ -11,7 +11,7 @@ use std::io::{self, Write as _};
 use std::net::SocketAddr;
 use std::ops::RangeInclusive;
 use std::os::unix::process::ExitStatusExt as _;
-use std::process::ExitStatus;
+use std::process::{Command, ExitStatus};
 use std::time::Duration;
 
 pub use disk::Disk;
@@ -53,28 +53,9 @@ pub struct Cluster {
     pub setup: Setup,
     pub relay: Relay,
     pub has_bucket: bool,
-    options: BrokerOptions,
+    log_level: String,
     running: RefCell<BTreeMap<usize, Process>>,
     commands: Cell<usize>,
-}
-
-/// How the brokers of all histories are run.
-#[derive(Debug, Clone, clap::Args)]
-pub struct BrokerOptions {
-    /// The brokers' log.level. Another level may change the schedule
-    #[arg(long, default_value = "info", value_parser = ["info", "debug", "trace"])]
-    log_level: String,
-    /// The mutation that disables a guard, in a program with the feature seeded-bugs
-    #[arg(long)]
-    bug: Option<String>,
-}
-
-impl BrokerOptions {
-    /// The arguments that choose these options.
-    pub fn arguments(&self) -> Vec<String> {
-        let level = (self.log_level != "info").then(|| format!("--log-level={}", self.log_level));
-        level.into_iter().chain(self.bug.as_ref().map(|bug| format!("--bug={bug}"))).collect()
-    }
 }
 
 /// What a command has done.
@@ -90,12 +71,12 @@ pub fn address(machine: usize) -> SocketAddr {
 }
 
 impl Cluster {
-    pub fn new(history: &History, options: BrokerOptions) -> Self {
+    pub fn new(history: &History, log_level: String) -> Self {
         Self {
             setup: history.setup,
             relay: Relay::default(),
             has_bucket: history.has_tiered_topic(),
-            options,
+            log_level,
             running: RefCell::default(),
             commands: Cell::new(0),
         }
@@ -134,13 +115,12 @@ impl Cluster {
         }
         note(format_args!("{} starts", name(machine)));
         writeln!(process::log(&name(machine)), "{START}").expect("the log has room");
-        let mut command = process::command(PROGRAM);
+        let mut command = Command::new(PROGRAM);
         command.arg("broker").stdout(process::log(&name(machine))).stderr(process::log(&name(machine)));
         for setting in self.settings(machine) {
             command.args(["--set", &setting]);
         }
-        let bug = self.options.bug.as_deref().map(|bug| ("KETCD_SEEDED_BUG", bug));
-        self.running.borrow_mut().insert(machine, Process::start(machine, command.envs(bug)));
+        self.running.borrow_mut().insert(machine, Process::start(machine, &mut command));
     }
 
     /// Starts all servers that do not run.
@@ -205,7 +185,7 @@ impl Cluster {
         let number = self.commands.replace(self.commands.get() + 1);
         let [printed, errors] = ["out", "err"].map(|stream| format!("{ROOT}/command-{number}.{stream}"));
         let create = |path| File::create(path).expect("a file for the output");
-        let mut command = process::command(PROGRAM);
+        let mut command = Command::new(PROGRAM);
         command.args(words.split_whitespace()).stdout(create(&printed)).stderr(create(&errors));
 
         let began = now();
@@ -243,7 +223,7 @@ impl Cluster {
         settings.extend(SETTINGS.iter().map(|setting| (*setting).to_owned()));
         settings.push(format!("node.id={machine}"));
         settings.push(format!("etcd.endpoints=http://{}", address(ETCD)));
-        settings.push(format!("log.level={}", self.options.log_level));
+        settings.push(format!("log.level={}", self.log_level));
         settings.extend(self.has_bucket.then(|| format!("remote.storage.url=file://{BUCKET}")));
         settings.extend(self.setup.syncs.then(|| "log.flush.interval.messages=1".to_owned()));
         if self.setup.throttles {

@@ -21,9 +21,11 @@ pub const LOGS: &str = "/dev/shm/logs";
 pub struct Process(usize);
 
 impl Process {
-    /// Starts a [`command`] on a machine. It begins to run when it gets its first turn.
+    /// Starts a command on a machine. It begins to run when it gets its first turn.
     pub fn start(machine: usize, command: &mut Command) -> Self {
         let (process, thread) = world::with(|world| world.add_process(machine));
+        command.env_clear().current_dir(ROOT).stdin(Stdio::null());
+        command.envs([("LD_PRELOAD", SCHEDULER), ("NO_COLOR", "1"), ("HOME", ROOT)]);
         let status = command.env(world::THREAD_VARIABLE, thread.to_string()).status();
         assert!(status.expect("the program starts").success(), "the program has not joined the world");
         Self(process)
@@ -63,14 +65,6 @@ impl Process {
             pause_ms = (pause_ms * 2).min(200);
         }
     }
-}
-
-/// A command that runs a program under the scheduler, with the same environment on each real machine.
-pub fn command(program: &str) -> Command {
-    let mut command = Command::new(program);
-    command.env_clear().current_dir(ROOT).stdin(Stdio::null());
-    command.envs([("LD_PRELOAD", SCHEDULER), ("NO_COLOR", "1"), ("HOME", ROOT)]);
-    command
 }
 
 /// Opens a file of [`LOGS`] for appending.

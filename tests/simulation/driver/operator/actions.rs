@@ -263,7 +263,10 @@ impl Operator {
         if may_leave_only_copy || !self.can_stop(broker) {
             return false;
         }
-        self.change_trouble(|trouble| trouble.brokers.extend(self.harmed.get().into_iter().chain([broker])));
+        self.change_trouble(|trouble| {
+            trouble.brokers.extend(self.harmed.get().into_iter().chain([broker]));
+            trouble.etcd |= self.has_just_restored();
+        });
         self.cluster.stop([broker], SIGTERM).await;
         true
     }

@@ -107,6 +107,12 @@ impl Operator {
         }
     }
 
+    /// Whether the elections after a restore may still need every broker (rule E17). The brokers must first
+    /// find etcd again, and report their logs.
+    pub(super) fn has_just_restored(&self) -> bool {
+        self.restored_at.get().is_some_and(|at| (now() - at).as_secs() < 10)
+    }
+
     pub(super) async fn run_on_etcd(&self, words: &str) -> Output {
         self.cluster.run(&format!("{words} --etcd http://{} --cluster ketcd", address(ETCD))).await
     }
@@ -172,6 +178,8 @@ impl Operator {
     /// Runs `ketcd meta restore` with these arguments.
     async fn restore(&self, arguments: &str) -> Output {
         let take_over = if self.cluster.has_bucket { "--take-over" } else { "" };
-        self.run_on_etcd(&format!("meta restore {arguments} {take_over} --yes")).await
+        let output = self.run_on_etcd(&format!("meta restore {arguments} {take_over} --yes")).await;
+        self.restored_at.set(Some(now()));
+        output
     }
 }

@@ -19,7 +19,7 @@ use tokio::task::{JoinHandle, spawn_local};
 use world::SECOND;
 
 use crate::clients::{Clients, Connections, Partition, begin_at_earliest};
-use crate::cluster::{BrokerOptions, Cluster, Disk};
+use crate::cluster::{Cluster, Disk};
 use crate::history::{Accident, Action, Broker, History, Step, json, name_of};
 use crate::journal::{note, note_meeting, now, pause};
 
@@ -42,6 +42,8 @@ pub struct Operator {
     harmed: Cell<Option<Broker>>,
     /// The backup of the last [`Step::Backup`].
     backup: RefCell<Option<Backup>>,
+    /// When the metadata was last restored.
+    restored_at: Cell<Option<Duration>>,
     /// The commands that could not succeed during the accident, and are repeated after it.
     postponed: RefCell<Vec<Action>>,
     drained: RefCell<BTreeSet<Broker>>,
@@ -63,8 +65,8 @@ struct Trouble {
 }
 
 /// Plays a history. It returns only if no rule is broken.
-pub async fn play(history: &History, options: BrokerOptions) -> io::Result<()> {
-    let cluster = Box::leak(Box::new(Cluster::new(history, options)));
+pub async fn play(history: &History, log_level: String) -> io::Result<()> {
+    let cluster = Box::leak(Box::new(Cluster::new(history, log_level)));
     let clients = Box::leak(Box::new(Clients::new(history.setup.brokers, history.setup.seed)));
     let operator: &Operator = Box::leak(Box::new(Operator {
         cluster,
@@ -76,6 +78,7 @@ pub async fn play(history: &History, options: BrokerOptions) -> io::Result<()> {
         acted_at: Cell::default(),
         harmed: Cell::default(),
         backup: RefCell::default(),
+        restored_at: Cell::default(),
         postponed: RefCell::default(),
         drained: RefCell::default(),
         replicas_before: RefCell::default(),

@@ -11,7 +11,6 @@ use std::time::Duration;
 use world::{CLIENTS, ROOT, kernel};
 
 use crate::checker::Rule;
-use crate::cluster::BrokerOptions;
 use crate::cluster::disk::{copy_tree, mount_tmpfs};
 use crate::cluster::process::{self, LOGS, PROGRAM, Process, SCHEDULER};
 use crate::history::History;
@@ -40,15 +39,18 @@ pub struct Sandbox {
     /// The program of the brokers and the commands [default: ketcd beside this program]
     #[arg(long)]
     pub program: Option<PathBuf>,
-    #[command(flatten)]
-    pub brokers: BrokerOptions,
+    /// The brokers' log.level. Another level may change the schedule
+    #[arg(long, default_value = "info", value_parser = ["info", "debug", "trace"])]
+    pub log_level: String,
 }
 
 impl Sandbox {
     /// The options with which this sandbox differs from the default one, each after a space.
     pub fn options(&self) -> String {
-        let program = self.program.iter().map(|program| format!("--program={}", program.display()));
-        program.chain(self.brokers.arguments()).map(|option| format!(" {option}")).collect()
+        let program = self.program.iter().map(|program| format!(" --program {}", program.display()));
+        program
+            .chain((self.log_level != "info").then(|| format!(" --log-level {}", self.log_level)))
+            .collect()
     }
 
     /// Runs a history in new namespaces on one core, and copies the logs to a folder if one is given.
@@ -59,7 +61,7 @@ impl Sandbox {
         command.args("setarch --addr-no-randomize prlimit --stack=8388608 --nofile=4096 --core=0".split(' '));
         // A turn passes fastest on the same core, and if the woken thread does not preempt the other one.
         command.args(["taskset", "--cpu-list", &core.to_string(), "chrt", "--batch", "0"]);
-        command.arg(std::env::current_exe()?).arg("keep").args(self.brokers.arguments());
+        command.arg(std::env::current_exe()?).args(["keep", "--log-level", &self.log_level]);
         command
             .arg("--program")
             .arg(self.program()?)
@@ -88,8 +90,8 @@ impl Sandbox {
         fs::write(HISTORY, text)?;
         world::create(history.setup.seed)?;
 
-        let mut command = process::command(DRIVER);
-        command.arg("drive").args(self.brokers.arguments()).stderr(process::log("history"));
+        let mut command = Command::new(DRIVER);
+        command.args(["drive", "--log-level", &self.log_level]).stderr(process::log("history"));
         let driver = Process::start(CLIENTS, &mut command).id();
         let stuck_machine = &*Box::leak(Box::new(OnceLock::new()));
         std::thread::spawn(|| kill_all_if_stuck(stuck_machine));
