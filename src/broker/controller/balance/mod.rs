@@ -402,8 +402,8 @@ fn raises_replication_factor(state: &PartitionImage) -> bool {
 /// Cancels moves from a leaving broker or a substitute to a broker that is offline or takes no records, so
 /// that the next plan chooses another target; and moves for which [`waits_for_lost_broker`] holds.
 ///
-/// A move that raises the replication factor is never cancelled, because nobody would repeat it. The plan
-/// replaces the lost broker in its target instead.
+/// A move that raises the replication factor is never cancelled, because no later plan of the controller
+/// raises the factor again. The controller replaces the lost broker in the move's target instead.
 fn unreachable_additions(image: &ClusterImage, leaves: IsLeaving<'_>) -> Vec<Reassign> {
     image
         .partitions()

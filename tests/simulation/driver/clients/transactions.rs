@@ -32,7 +32,7 @@ struct Transactions {
     setback: Setback,
 }
 
-/// Runs transactions for ever. After a fatal error, a new producer fences the old one.
+/// Runs transactions until the history ends. After a fatal error, a new producer fences the old one.
 pub async fn run(clients: &'static Clients, habits: Habits) {
     let mut connections = Connections::new(clients);
     loop {

@@ -15,7 +15,10 @@ const CHANGE_SPREADS: Duration = Duration::from_secs(1);
 impl Operator {
     /// Checks that a damaged replica does not leave the ISR for its repair while writes need it (rule S9).
     pub(super) fn check_repair_lets_writes_go_on(&self) -> Checked {
-        let (Some(topic), Some(acted_at)) = (self.topic_with_writable_damage(), self.acted_at.get()) else {
+        let Some(topic) = self.topic_with_writable_damage() else {
+            return Ok(());
+        };
+        let Some(acted_at) = self.acted_at.get() else {
             return Ok(());
         };
         let calm_since = acted_at.max(self.troubled_at.get()) + CHANGE_SPREADS;

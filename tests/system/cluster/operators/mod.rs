@@ -1,6 +1,6 @@
 //! An operator works on real brokers and a real etcd under load, and restores backups and snapshots in each
-//! documented way. It says yes only to what the commands show, and repairs what health names. Each test is a
-//! chosen history. `tests/simulation` has the random ones.
+//! documented way. The operator confirms only what the commands show, and repairs what the health report
+//! names. Each test is a chosen history. `tests/simulation` has the random ones.
 //!
 //! Read first: `cases`, then `records` (what must stay readable).
 
