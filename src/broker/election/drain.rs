@@ -240,9 +240,10 @@ fn plan_hand_overs(
             if changes.len() == HAND_OVERS_MAX {
                 return changes;
             }
-            let Some(to) = successor(image, state, me, holes.get(&(topic.id, index))) else {
+            let holes = holes.get(&(topic.id, index));
+            let Some(to) = successor(image, state, me, holes) else {
                 if !stops {
-                    changes.extend(hand_over_to_eligible(cx, image.at(topic.id, index), me));
+                    changes.extend(hand_over_to_eligible(cx, image.at(topic.id, index), me, holes));
                 }
                 continue;
             };
@@ -268,13 +269,15 @@ fn hand_over_to_eligible(
     cx: &BrokerContext,
     at: PartitionRef<'_>,
     me: ReplicaEntry,
+    holes: Option<&KnownHoles>,
 ) -> Option<PartitionChange> {
     let (topic, state) = at.found()?;
     if state.elr.iter().any(|entry| cx.links.to(entry.id).state() != LinkState::Broken) {
         return None;
     }
 
-    state.elr.iter().filter(|entry| !at.image.recovers_logs(entry.id)).find_map(|entry| {
+    let can_lead = |id| !at.image.recovers_logs(id) && !is_damaged(state, holes, id);
+    state.elr.iter().filter(|entry| can_lead(entry.id)).find_map(|entry| {
         election::hand_over_when_cut_off(
             at,
             me,
@@ -294,8 +297,12 @@ fn successor(
     if state.leader != Some(me) {
         return None;
     }
-    let is_damaged = |id| holes.is_some_and(|holes| reassignment::is_worse_than_leader(state, holes, id));
-    election::successor_among(image, state, |id| id != me.id && !is_damaged(id))
+    election::successor_among(image, state, |id| id != me.id && !is_damaged(state, holes, id))
+}
+
+/// Whether the replica `id` is known to lack records that the leader can serve.
+fn is_damaged(state: &PartitionImage, holes: Option<&KnownHoles>, id: BrokerId) -> bool {
+    holes.is_some_and(|holes| reassignment::is_worse_than_leader(state, holes, id))
 }
 
 /// Sends hand-overs and returns how many were written.

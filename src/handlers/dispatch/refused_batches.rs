@@ -10,17 +10,18 @@
 //! - The log refuses the second batch with OUT_OF_ORDER_SEQUENCE_NUMBER. librdkafka then takes a new epoch
 //!   for all its partitions, and repeats their unacknowledged batches, which no log recognises any more
 //!   (librdkafka issue 4953). So the second batch gets a retriable error too.
+//!
+//! The producer may also store the refused batch on another leader, and come back later. Its next batch then
+//! gets a retriable error once, and the connection remembers that batch in place of the refused one.
 
 use std::collections::HashMap;
 use std::collections::hash_map::RandomState;
 use std::hash::BuildHasher as _;
 use std::sync::atomic::{AtomicUsize, Ordering};
-use std::time::Duration;
 
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::records::batch::BatchHeader;
 use parking_lot::Mutex;
-use tokio::time::Instant;
 use uuid::Uuid;
 
 /// Maximum number of batches that are remembered for one connection: usually, they belong to partitions of
@@ -28,8 +29,6 @@ use uuid::Uuid;
 const BATCHES_MAX: usize = 4_096;
 /// An idempotent producer has at most five batches of a partition in flight.
 const LATER_BATCHES_MAX: u8 = 4;
-/// The batches that have waited behind a refused one are refused too, and noted, within this time.
-const NOTED_WITHIN: Duration = Duration::from_secs(1);
 
 /// A batch of an idempotent producer.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -75,8 +74,8 @@ struct Refusals {
     last_sequence: i32,
     /// The sequence that follows the last refused batch.
     next_sequence: i32,
-    /// When a batch was last refused.
-    noted_at: Instant,
+    /// Whether the client was told to send one of these batches again.
+    is_retriable: bool,
     /// How many more batches may have been in flight behind one with a retriable error. A client that sends
     /// more, or repeats them, has given that one up, and needs OUT_OF_ORDER_SEQUENCE_NUMBER to begin a new
     /// epoch.
@@ -86,36 +85,51 @@ struct Refusals {
 }
 
 impl Refusals {
-    const fn of(batch: &SequencedBatch, now: Instant) -> Self {
+    const fn of(batch: &SequencedBatch) -> Self {
         Self {
             epoch: batch.epoch,
             first_sequence: batch.sequence,
             last_sequence: batch.sequence,
             next_sequence: batch.next_sequence,
-            noted_at: now,
+            is_retriable: false,
             later_batches: 0,
             first_later_sequence: None,
         }
     }
 
-    fn add(&mut self, batch: &SequencedBatch, error: ErrorCode, now: Instant) {
+    /// Adds a refused batch. Returns whether it is out of order only because of the earlier refusals.
+    fn add(&mut self, batch: &SequencedBatch, error: ErrorCode) -> bool {
+        let is_out_of_order = error == ErrorCode::OutOfOrderSequenceNumber;
+        if is_out_of_order && self.are_outdated_by(batch) {
+            *self = Self::of(batch);
+            self.expect_repetition();
+            return true;
+        }
         if batch.epoch < self.epoch {
-            return;
+            return false;
         }
         if batch.epoch > self.epoch {
-            *self = Self::of(batch, now);
+            *self = Self::of(batch);
         }
 
         self.first_sequence = self.first_sequence.min(batch.sequence);
         self.last_sequence = self.last_sequence.max(batch.sequence);
         self.next_sequence = self.next_sequence.max(batch.next_sequence);
-        self.noted_at = now;
         if error.retriable() {
-            self.later_batches = LATER_BATCHES_MAX;
-            self.first_later_sequence = None;
+            self.expect_repetition();
         }
+        is_out_of_order && self.count_later_batch(batch)
     }
 
+    /// Notes that the client gets a retriable error.
+    const fn expect_repetition(&mut self) {
+        self.is_retriable = true;
+        self.later_batches = LATER_BATCHES_MAX;
+        self.first_later_sequence = None;
+    }
+
+    /// Counts a batch that is out of order. Returns whether it may have been in flight behind one that the
+    /// client will send again.
     fn count_later_batch(&mut self, batch: &SequencedBatch) -> bool {
         let is_repeated = self.first_later_sequence == Some(batch.sequence);
         if !self.begin_before(batch) || self.later_batches == 0 || is_repeated {
@@ -132,9 +146,10 @@ impl Refusals {
     }
 
     /// Whether the producer has gone on with another leader, and comes back with `batch`. Otherwise all
-    /// batches before it would have come through this connection.
-    fn are_outdated_by(self, batch: &SequencedBatch, now: Instant) -> bool {
-        self.epoch == batch.epoch && batch.sequence > self.next_sequence && now > self.noted_at + NOTED_WITHIN
+    /// batches before it would have come through this connection. That is known only when their outcomes are
+    /// noted, and so not yet when `batch` arrives.
+    const fn are_outdated_by(self, batch: &SequencedBatch) -> bool {
+        self.is_retriable && self.epoch == batch.epoch && batch.sequence > self.next_sequence
     }
 
     fn end_after(self, batch: &SequencedBatch) -> bool {
@@ -158,24 +173,11 @@ impl RefusedBatches {
             return None;
         }
 
-        let key = self.key(to, batch);
-        let mut batches = self.batches.lock();
-        let refusals = *batches.get(&key)?;
-        if refusals.are_outdated_by(batch, Instant::now()) {
-            batches.remove(&key);
-            self.count.store(batches.len(), Ordering::Release);
-            return None;
-        }
+        let refusals = *self.batches.lock().get(&self.key(to, batch))?;
         refusals.begin_before(batch).then_some(refusals.first_sequence)
     }
 
-    /// Counts a batch that is out of order. Returns whether it may have been in flight behind one that the
-    /// client will send again.
-    pub fn count_later_batch(&self, to: Destination<'_>, batch: &SequencedBatch) -> bool {
-        let mut batches = self.batches.lock();
-        batches.get_mut(&self.key(to, batch)).is_some_and(|refusals| refusals.count_later_batch(batch))
-    }
-
+    /// Forgets the producer's refusals, unless a later batch is among them.
     pub fn note_accepted(&self, to: Destination<'_>, batch: &SequencedBatch) {
         if self.is_empty() {
             return;
@@ -190,16 +192,18 @@ impl RefusedBatches {
         }
     }
 
-    pub fn note_refused(&self, to: Destination<'_>, batch: &SequencedBatch, error: ErrorCode) {
+    /// Remembers a refusal. Returns whether the batch is out of order only because of earlier refusals, so
+    /// that the client should send it again.
+    pub fn note_refused(&self, to: Destination<'_>, batch: &SequencedBatch, error: ErrorCode) -> bool {
         let key = self.key(to, batch);
         let mut batches = self.batches.lock();
         if batches.len() >= BATCHES_MAX && !batches.contains_key(&key) {
-            return;
+            return false;
         }
 
-        let now = Instant::now();
-        batches.entry(key).or_insert_with(|| Refusals::of(batch, now)).add(batch, error, now);
+        let may_be_repeated = batches.entry(key).or_insert_with(|| Refusals::of(batch)).add(batch, error);
         self.count.store(batches.len(), Ordering::Release);
+        may_be_repeated
     }
 
     fn is_empty(&self) -> bool {
@@ -217,6 +221,7 @@ mod tests {
 
     const TO: Destination<'static> = Destination { name: "t", id: Uuid::nil(), index: 1 };
     const RETRIABLE: ErrorCode = ErrorCode::NotEnoughReplicas;
+    const OUT_OF_ORDER: ErrorCode = ErrorCode::OutOfOrderSequenceNumber;
 
     fn batch(epoch: i16, sequence: i32) -> SequencedBatch {
         SequencedBatch { producer: 7, epoch, sequence, next_sequence: sequence + 6 }
@@ -238,12 +243,25 @@ mod tests {
 
     #[test]
     fn producer_that_comes_back_from_another_leader_need_not_repeat_its_refused_batch() {
-        let now = Instant::now();
-        let refusals = Refusals::of(&batch(0, 3), now);
-        let later = now + 2 * NOTED_WITHIN;
-        assert!(refusals.are_outdated_by(&batch(0, 10), later));
-        assert!(!refusals.are_outdated_by(&batch(0, 9), later), "it follows the refused batch");
-        assert!(!refusals.are_outdated_by(&batch(0, 10), now), "the batch between them may not be noted yet");
+        let refused = RefusedBatches::default();
+        refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+        assert!(refused.note_refused(TO, &batch(0, 30), OUT_OF_ORDER));
+        assert!(refused.note_refused(TO, &batch(0, 36), OUT_OF_ORDER));
+        assert_eq!(refused.comes_before(TO, &batch(0, 30)), None);
+        assert_eq!(refused.comes_before(TO, &batch(0, 36)), Some(30));
+        assert!(!refused.note_refused(TO, &batch(0, 30), OUT_OF_ORDER), "now the log itself lacks a batch");
+    }
+
+    #[test]
+    fn batch_does_not_overtake_a_refused_one_while_the_batch_between_them_waits_for_the_disk() {
+        let refused = RefusedBatches::default();
+        refused.note_refused(TO, &batch(0, 3), RETRIABLE);
+        assert_eq!(refused.comes_before(TO, &batch(0, 9)), Some(3));
+        assert_eq!(refused.comes_before(TO, &batch(0, 15)), Some(3));
+
+        assert!(refused.note_refused(TO, &batch(0, 9), OUT_OF_ORDER));
+        assert!(refused.note_refused(TO, &batch(0, 15), OUT_OF_ORDER));
+        assert_eq!(refused.comes_before(TO, &batch(0, 9)), Some(3));
     }
 
     #[test]
@@ -260,7 +278,7 @@ mod tests {
         refused.note_refused(TO, &batch(0, 3), RETRIABLE);
         refused.note_refused(TO, &batch(0, 4), RETRIABLE);
         refused.note_accepted(TO, &batch(0, 3));
-        assert!(refused.count_later_batch(TO, &batch(0, 5)));
+        assert!(refused.note_refused(TO, &batch(0, 5), OUT_OF_ORDER));
     }
 
     #[test]
@@ -268,17 +286,18 @@ mod tests {
         let refused = RefusedBatches::default();
         for _ in 0..2 {
             refused.note_refused(TO, &batch(0, 3), RETRIABLE);
-            assert!(refused.count_later_batch(TO, &batch(0, 4)));
-            assert!(refused.count_later_batch(TO, &batch(0, 5)));
+            assert!(refused.note_refused(TO, &batch(0, 4), OUT_OF_ORDER));
+            assert!(refused.note_refused(TO, &batch(0, 5), OUT_OF_ORDER));
         }
-        assert!(!refused.count_later_batch(TO, &batch(0, 4)));
+        assert!(!refused.note_refused(TO, &batch(0, 4), OUT_OF_ORDER));
     }
 
     #[test]
     fn batch_behind_a_final_error_stays_out_of_order() {
         let refused = RefusedBatches::default();
         refused.note_refused(TO, &batch(0, 3), ErrorCode::MessageTooLarge);
-        assert!(!refused.count_later_batch(TO, &batch(0, 4)));
+        assert!(!refused.note_refused(TO, &batch(0, 30), OUT_OF_ORDER));
+        assert!(!refused.note_refused(TO, &batch(0, 4), OUT_OF_ORDER));
     }
 
     #[test]

@@ -421,9 +421,7 @@ fn note_outcome(
     refused_batches: &RefusedBatches,
 ) {
     let Err(response) = outcome else { return refused_batches.note_accepted(to, batch) };
-    refused_batches.note_refused(to, batch, response.error);
-
-    if response.error == ErrorCode::OutOfOrderSequenceNumber && refused_batches.count_later_batch(to, batch) {
+    if refused_batches.note_refused(to, batch, response.error) {
         let message = "an earlier batch of the producer was refused, and must be sent again first";
         *response = error_response(&ApiError::new(ErrorCode::NotLeaderOrFollower, message));
     }

@@ -1,11 +1,9 @@
 //! Idempotent producers: InitProducerId, sequences, epochs, DescribeProducers.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
 use bytes::Bytes;
 use harness::client::{build, fetch, named, now_ms, produce, values_of};
-use harness::pause;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::create_partitions_request::CreatePartitionsTopic;
 use ketcd::client::messages::describe_producers_request::TopicRequest;
@@ -131,8 +129,12 @@ async fn producer_that_has_gone_on_with_another_leader_need_not_repeat_its_refus
     add_second_partition(&mut peer, &topic.name).await;
 
     // Meanwhile another leader takes the sequences 0 to 4, and those records are deleted.
-    pause(Duration::from_millis(1_500)).await;
-    assert_eq!(produce(&mut peer, &topic.name, 1, sequenced(id, 0, 5, &["f"])).await.error_code, 0);
+    for error_code in [NOT_LEADER_OR_FOLLOWER, 0] {
+        assert_eq!(
+            produce(&mut peer, &topic.name, 1, sequenced(id, 0, 5, &["f"])).await.error_code,
+            error_code
+        );
+    }
 }
 
 #[tokio::test]
