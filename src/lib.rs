@@ -1,9 +1,12 @@
+//! This library is internal. It lets ketcd's own program, tests and benchmarks import all crates under one
+//! name, and any release may change it.
+//!
 #![doc = include_str!("ARCHITECTURE.md")]
 // On another system this library and its crates are empty, so that `main.rs` gives the only error.
 #![cfg(unix)]
 
 pub use ketcd_admin as admin;
-pub use ketcd_base::{net, sys, telemetry};
+pub use ketcd_base::{net, sys, telemetry, types};
 pub use ketcd_broker as broker;
 pub use ketcd_cli as cli;
 pub use ketcd_client as client;
@@ -28,10 +31,5 @@ pub use ketcd_server as server;
 pub use ketcd_tier as tier;
 pub use ketcd_web as web;
 
-/// Ids, offsets, epochs and names, and the sources of time and random numbers.
-pub mod types {
-    pub use ketcd_base::types::*;
-
-    #[doc = include_str!("RULES.md")]
-    pub mod rules {}
-}
+#[doc = include_str!("RULES.md")]
+pub mod rules {}

@@ -224,13 +224,10 @@ portable: build-needs
 macos: build-needs
 	@tests/packaging/macos/link.sh
 
-# Test a rolling upgrade from each released version (or EARLIER=commit) to this one, back, and again, under load.
+# Test a rolling upgrade from the previous release and back, and an upgrade with a stop of all brokers from each earlier one; EARLIER=commit chooses releases.
 upgrades: build-needs etcd
 	@for peer in python java; do $(SETUP)/$$peer.sh || exit 1; done
-	@failed=; for commit in $(or $(EARLIER),$$(cat $(RELEASES)/*/commit)); do \
-		$(SETUP)/earlier.sh $$commit && KETCD_EARLIER=$$($(SETUP)/earlier.sh $$commit --where) \
-		$(CARGO) test --locked --test manual -- --nocapture upgrades:: || failed="$$failed $$commit"; \
-	done; [ -z "$$failed" ] || { echo "FAILED: upgrades from$$failed"; exit 1; }
+	@EARLIER='$(EARLIER)' $(SETUP)/upgrades.sh
 
 # Add a release (COMMIT=commit) to tests/integration/released: a data directory that it writes, its commands
 # and answers, and its chart's values. The folder gets the commit's version as its name, or VERSION=name.

@@ -16,11 +16,9 @@ pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Out
         configs::describe_one(&mut cluster.first, &Resource::Topic(name.to_owned()), Some(&[&key])).await?;
     let report = values.into_iter().find(|one| one.key == key).and_then(|one| WHY.decode(&one.value?).ok());
     report.ok_or_else(|| {
-        Error::failure("this broker does not say why a partition has changed").at(cluster.address()).help(
-            format!(
-                "for Apache Kafka: ketcd topic describe {name}; for an earlier ketcd: --etcd instead of -b"
-            ),
-        )
+        Error::failure("this broker does not say why a partition has changed")
+            .at(cluster.address())
+            .help(format!("for Apache Kafka: ketcd topic describe {name}"))
     })
 }
 

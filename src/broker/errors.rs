@@ -148,6 +148,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         | MetadataError::RefusedByOther
         | MetadataError::ClusterInBucket { .. }
         | MetadataError::BucketUnknown { .. }
+        | MetadataError::OldBroker { .. }
         | MetadataError::OtherAdoption { .. }
         | MetadataError::SharedWithKubernetes
         | MetadataError::OpenEtcd { .. }

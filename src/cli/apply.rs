@@ -85,7 +85,7 @@ pub async fn apply(args: ApplyArgs) -> Outcome {
     }
     let mut notes: Vec<String> = files.notes().collect();
     let present = read_cluster(&mut cluster, wanted, &args).await?;
-    let mut owners = match stored::read(&mut cluster.first, &args.owner, wanted, &present).await {
+    let mut owners = match stored::read(&mut cluster.first).await {
         Ok(owners) => Some(owners),
         Err(error) => without_owners(error, args.prune, &mut notes).map(|()| None)?,
     };

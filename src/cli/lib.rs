@@ -72,7 +72,7 @@ use std::process::ExitCode;
 pub use args::{Cli, Command};
 use clap::{CommandFactory as _, FromArgMatches as _};
 pub use exit::{CliError, Exit, Outcome};
-pub use ketcd_admin::wait;
+use ketcd_admin::wait;
 use ketcd_admin::{Error, ErrorKind};
 use ketcd_base::telemetry::stderr;
 use ketcd_base::types::text::printable;

@@ -1,6 +1,6 @@
 //! `ketcd why`: the state of a partition and why it changed last, from etcd or from a broker.
 
-pub use ketcd_admin::why::from_broker;
+use ketcd_admin::why::from_broker;
 use ketcd_admin::why::no_such_partition;
 use ketcd_broker::reports::why::report;
 use ketcd_client::reports::PartitionReport;

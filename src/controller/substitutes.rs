@@ -109,7 +109,7 @@ mod tests {
     }
 
     #[test]
-    fn assignment_through_an_earlier_version_has_no_substitutes() {
+    fn substitutes_of_another_assignment_do_not_count() {
         let replaced = moved(&on(&[1, 3, 5]), &[1, 3, 2], &[5]);
         assert!(pairs(&PartitionImage { replicas: ids(&[1, 4, 2]), ..replaced }).is_empty());
     }

@@ -6,6 +6,7 @@ use std::time::Duration;
 use ketcd_base::types::BrokerId;
 
 use super::keys::{Levels, ValueError};
+use crate::session::old_brokers::PREVIOUS_RELEASE;
 
 /// What an operator can do if etcd has older metadata than a broker.
 pub const RESTORE_HINT: &str = "`ketcd meta restore DIR --replace` brings the newer metadata back from the \
@@ -219,6 +220,13 @@ pub enum MetadataError {
         /// What this version supports.
         supported: Levels,
     },
+    /// A registered broker is older than the previous release.
+    #[error(
+        "broker {id} runs ketcd {version}, and this version shares a cluster only with {PREVIOUS_RELEASE} or \
+         later: stop all brokers of {version}, and start them with this version. For an upgrade without \
+         downtime, first upgrade all brokers to {PREVIOUS_RELEASE}"
+    )]
+    OldBroker { id: BrokerId, version: String },
     #[error("{option}: {why}")]
     InvalidOption {
         option: &'static str,
@@ -279,6 +287,7 @@ impl MetadataError {
             | Self::SharedWithKubernetes
             | Self::OpenEtcd { .. }
             | Self::UnsupportedFeature { .. }
+            | Self::OldBroker { .. }
             | Self::InvalidOption { .. }
             | Self::StateFile { .. } => Remedy::Operator,
             Self::AlreadyExists { .. }

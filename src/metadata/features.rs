@@ -7,12 +7,11 @@
 //! finalized level cannot register. An operator finalizes a level when all brokers support it
 //! (UpdateFeatures).
 //!
-//! To add a feature, add a row to [`FEATURES`]. To add a level, raise `supported`, and call
-//! [`ClusterImage::check_level`] before the newer form is written.
+//! To add a feature, add a row to [`FEATURES`]. To add a level, raise `supported`, and check
+//! [`ClusterImage::level`] before the newer form is written.
 
 use std::collections::BTreeMap;
 
-use ketcd_base::types::BrokerId;
 use ketcd_config::DeadLetterTopic;
 
 use super::error::MetadataError;
@@ -21,26 +20,20 @@ use super::keys::ClusterValue;
 pub use super::keys::Levels;
 
 /// The feature for the forms of ketcd itself, like Kafka's `metadata.version`. Its level is the layout in the
-/// key `cluster`, which versions without features check too.
+/// key `cluster`. A cluster that the first release has created may still be at level 1, which this version
+/// treats like level 2.
 pub const KETCD_VERSION: &str = "ketcd.version";
-/// Kafka's feature for the protocol of transactions. Versions that do not know it have no transactions: as
-/// replicas, they do not note which records were aborted.
+/// Kafka's feature for the protocol of transactions.
 pub const TRANSACTION_VERSION: &str = "transaction.version";
-/// Kafka's feature for share groups. Versions that do not know it skip their records, and do not serve their
-/// requests.
+/// Kafka's feature for share groups.
 pub const SHARE_VERSION: &str = "share.version";
-
-/// The feature for tiered storage. Versions that do not know it would take the records in the bucket for
-/// deleted.
+/// The feature for tiered storage.
 pub const TIERED_VERSION: &str = "tiered.version";
-/// The feature for mirrors. Versions that do not know it would let producers write to a mirror, and would
-/// apply retention to it.
+/// The feature for mirrors.
 pub const MIRROR_VERSION: &str = "mirror.version";
 
-/// From this level of [`KETCD_VERSION`] on, logs without a topic can be adopted and deleted: brokers list
-/// them to each other (`ketcd.strays`), and a topic's value contains the first leader epoch of its
-/// partitions.
-pub const STRAY_LOGS: i16 = 2;
+/// The levels that a version supports of a feature that it does not know.
+const UNKNOWN: Levels = Levels { min: 0, max: 0 };
 
 /// From this level of [`SHARE_VERSION`] on, share groups have dead-letter topics, and the stored state of a
 /// record can be "archiving".
@@ -53,9 +46,6 @@ pub struct Feature {
     pub name: &'static str,
     /// What this version supports. A new cluster begins with the highest level.
     pub supported: Levels,
-    /// Levels that a broker supports if its registration does not name the feature: it runs an earlier
-    /// version.
-    pub supported_before: Levels,
     /// The level of a cluster whose value does not name the feature: an earlier version created it.
     pub level_before: i16,
     /// Why the cluster should not change to a supported level.
@@ -77,7 +67,6 @@ pub static FEATURES: &[Feature] = &[
     Feature {
         name: "group.version",
         supported: Levels { min: 0, max: 1 },
-        supported_before: Levels { min: 0, max: 1 },
         level_before: 1,
         objection: |_, level| {
             (level < 1).then(|| LevelConflict::Final("Groups of KIP-848 are always served.".to_owned()))
@@ -86,21 +75,18 @@ pub static FEATURES: &[Feature] = &[
     Feature {
         name: MIRROR_VERSION,
         supported: Levels { min: 0, max: 1 },
-        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |image, level| if level < 1 { mirrors(image) } else { None },
     },
     Feature {
         name: SHARE_VERSION,
         supported: Levels { min: 0, max: DEAD_LETTERS },
-        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |image, level| if level < DEAD_LETTERS { dead_letters(image) } else { None },
     },
     Feature {
         name: TIERED_VERSION,
         supported: Levels { min: 0, max: 1 },
-        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |image, level| if level < 1 { remote_records(image) } else { None },
     },
@@ -108,22 +94,14 @@ pub static FEATURES: &[Feature] = &[
     Feature {
         name: TRANSACTION_VERSION,
         supported: Levels { min: 0, max: 2 },
-        supported_before: Levels { min: 0, max: 0 },
         level_before: 0,
         objection: |_, _| None,
     },
     Feature {
         name: KETCD_VERSION,
         supported: Levels { min: 1, max: 2 },
-        supported_before: Levels { min: 1, max: 1 },
         level_before: 1,
-        objection: |image, level| {
-            if level < STRAY_LOGS {
-                [adopted_logs, remote_records, mirrors, transactions].iter().find_map(|find| find(image))
-            } else {
-                None
-            }
-        },
+        objection: |_, _| None,
     },
 ];
 
@@ -175,35 +153,12 @@ impl ClusterValue {
 /// Checks that this version can run in a cluster with these finalized levels.
 pub fn check_finalized(levels: &BTreeMap<String, i16>) -> Result<(), MetadataError> {
     for (name, &finalized) in levels {
-        // Level 0 is a cluster without the feature.
-        let supported = find(name).map_or(Levels { min: 0, max: 0 }, |feature| feature.supported);
+        let supported = find(name).map_or(UNKNOWN, |feature| feature.supported);
         if !supported.contains(finalized) {
             return Err(MetadataError::UnsupportedFeature { feature: name.clone(), finalized, supported });
         }
     }
     Ok(())
-}
-
-/// Finds a topic whose partitions begin with a leader epoch that versions without [`STRAY_LOGS`] do not read.
-fn adopted_logs(image: &ClusterImage) -> Option<LevelConflict> {
-    let topic = image.topics.values().find(|topic| {
-        let value = image.topic_values.get(&topic.id);
-        let is_adopted = value.is_some_and(|value| value.leader_epoch.get() > 0);
-        // A partition with its own record stores its leader epoch there.
-        is_adopted && topic.partitions.iter().any(|partition| partition.partition_epoch.get() == 0)
-    })?;
-    let name = &topic.name;
-    let why = format!("Topic {name} was created from existing logs: earlier versions would truncate them.");
-    Some(LevelConflict::Final(why))
-}
-
-/// Finds the topic that the first transaction creates. The first version has level 1 only, and no
-/// transactions.
-fn transactions(image: &ClusterImage) -> Option<LevelConflict> {
-    image.topic("__transaction_state")?;
-    let why = "Transactions were used: a version without them returns the records of aborted ones to all \
-        consumers, and counts their offsets as committed.";
-    Some(LevelConflict::Loss(why.to_owned()))
 }
 
 /// Finds a topic with objects in the bucket.
@@ -213,7 +168,7 @@ fn remote_records(image: &ClusterImage) -> Option<LevelConflict> {
             format!("The deleted topic {} is tiered, and can still come back.", topic.name)
         }
         Some(topic) => {
-            format!("Topic {} is tiered: earlier versions cannot read its records in the bucket.", topic.name)
+            format!("Topic {} is tiered.", topic.name)
         }
         None => format!(
             "The objects of topic {} are still being deleted from the bucket.",
@@ -230,7 +185,7 @@ fn mirrors(image: &ClusterImage) -> Option<LevelConflict> {
     let why = if topic.deleting {
         format!("The deleted topic {name} is a mirror, and can still come back.")
     } else {
-        format!("Topic {name} is a mirror, which earlier versions would let producers write to: promote it.")
+        format!("Topic {name} is a mirror: promote it first.")
     };
     Some(LevelConflict::Final(why))
 }
@@ -298,7 +253,7 @@ pub fn check_update(image: &ClusterImage, update: &Update) -> Result<(), Invalid
         return refused(format!("This broker supports {}.", feature.supported));
     }
     for broker in image.brokers.values() {
-        let supported = broker.features.get(name).copied().unwrap_or(feature.supported_before);
+        let supported = broker.features.get(name).copied().unwrap_or(UNKNOWN);
         if !supported.contains(*level) {
             return refused(format!("Broker {} supports {supported}.", broker.id));
         }
@@ -339,11 +294,8 @@ impl ClusterImage {
         find(SHARE_VERSION).is_some_and(|feature| self.level(feature) >= DEAD_LETTERS)
     }
 
-    /// Fails unless the feature levels keep out all versions that would take a mirror for an ordinary topic.
+    /// Fails unless [`MIRROR_VERSION`] is finalized.
     pub fn check_mirrors(&self) -> Result<(), MetadataError> {
-        let what = "a mirror cannot be created";
-        // The first version checks no other feature.
-        self.check_level(STRAY_LOGS, what)?;
         if find(MIRROR_VERSION).is_some_and(|feature| self.level(feature) > 0) {
             return Ok(());
         }
@@ -352,26 +304,7 @@ impl ClusterImage {
             "the cluster is at level 0 of {MIRROR_VERSION}: when all brokers run this version, raise it with \
              `ketcd cluster features {MIRROR_VERSION}=1`"
         );
-        Err(MetadataError::Invalid { what: what.to_owned(), why })
-    }
-
-    /// A broker of a version that does not know the feature.
-    pub fn broker_without(&self, feature: &str) -> Option<BrokerId> {
-        self.brokers.values().find(|broker| !broker.features.contains_key(feature)).map(|broker| broker.id)
-    }
-
-    /// Checks that [`KETCD_VERSION`] is finalized at `level` or above. Call it before writing `what`, which
-    /// lower levels cannot read.
-    pub fn check_level(&self, level: i16, what: &str) -> Result<(), MetadataError> {
-        let now = find(KETCD_VERSION).map_or(0, |feature| self.level(feature));
-        if now >= level {
-            return Ok(());
-        }
-        let why = format!(
-            "the cluster is at level {now} of {KETCD_VERSION}, this needs {level}: when all brokers run this \
-             version, finalize it with `ketcd cluster features {KETCD_VERSION}={level}`"
-        );
-        Err(MetadataError::Invalid { what: what.to_owned(), why })
+        Err(MetadataError::Invalid { what: "a mirror cannot be created".to_owned(), why })
     }
 }
 
@@ -379,10 +312,10 @@ impl ClusterImage {
 mod tests {
     use std::sync::Arc;
 
-    use ketcd_base::types::{BrokerEpoch, TopicId, TopicName};
+    use ketcd_base::types::{BrokerEpoch, BrokerId};
 
     use super::*;
-    use crate::image::{BrokerImage, TopicImage};
+    use crate::image::BrokerImage;
 
     fn image(level: i16, brokers: &[Option<Levels>]) -> ClusterImage {
         let features = Arc::new([(KETCD_VERSION.to_owned(), level)].into());
@@ -404,8 +337,8 @@ mod tests {
     fn a_level_is_finalized_only_if_every_registered_broker_supports_it() {
         let both = Some(Levels { min: 1, max: 2 });
         assert_eq!(refusal(&image(1, &[both, both]), KETCD_VERSION, 2, Direction::Upgrade), None);
-        let earlier = refusal(&image(1, &[both, None]), KETCD_VERSION, 2, Direction::Upgrade);
-        assert_eq!(earlier.as_deref(), Some("Broker 2 supports 1."));
+        let unknown = refusal(&image(1, &[both, None]), KETCD_VERSION, 2, Direction::Upgrade);
+        assert_eq!(unknown.as_deref(), Some("Broker 2 supports 0."));
         let later = refusal(
             &image(2, &[both, Some(Levels { min: 2, max: 3 })]),
             KETCD_VERSION,
@@ -422,31 +355,6 @@ mod tests {
         assert!(refusal(&at(1), KETCD_VERSION, 2, Direction::Downgrade).is_some());
         assert_eq!(refusal(&at(2), KETCD_VERSION, 1, Direction::Downgrade), None);
         assert_eq!(refusal(&at(2), KETCD_VERSION, 2, Direction::Upgrade), None);
-    }
-
-    #[test]
-    fn level_of_versions_without_transactions_needs_unsafe_downgrade_after_transactions() {
-        let mut image = image(2, &[Some(Levels { min: 1, max: 2 })]);
-        assert_eq!(refusal(&image, KETCD_VERSION, 1, Direction::Downgrade), None);
-        let id = TopicId::new(uuid::Uuid::from_u128(1)).unwrap();
-        let name = TopicName::new("__transaction_state").unwrap();
-        image.topic_names.insert(name.clone(), id);
-        let topic = TopicImage { id, name, mod_revision: 1, deleting: false, partitions: Vec::new() };
-        image.topics.insert(id, Arc::new(topic));
-        // A cluster of the first version is at level 1 already.
-        for level in [2, 1] {
-            image.features = Arc::new([(KETCD_VERSION.to_owned(), level)].into());
-            let why = refusal(&image, KETCD_VERSION, 1, Direction::Downgrade).unwrap();
-            assert!(why.contains("Transactions were used") && why.contains("--unsafe"), "{why}");
-            assert_eq!(refusal(&image, KETCD_VERSION, 1, Direction::UnsafeDowngrade), None);
-        }
-    }
-
-    #[test]
-    fn broker_of_an_earlier_version_is_found_by_its_features() {
-        let image = image(1, &[Some(Levels { min: 1, max: 2 }), None]);
-        assert_eq!(image.broker_without(KETCD_VERSION), Some(BrokerId(2)));
-        assert_eq!(image.broker_without(TRANSACTION_VERSION), Some(BrokerId(1)));
     }
 
     #[test]
@@ -473,9 +381,7 @@ mod tests {
     #[test]
     fn feature_table_is_consistent() {
         for feature in FEATURES {
-            let Feature { supported, supported_before, level_before, .. } = feature;
-            assert!(supported_before.contains(*level_before), "{feature:?}");
-            assert!(supported.contains(*level_before), "an upgrade keeps the level: {feature:?}");
+            assert!(feature.supported.contains(feature.level_before), "an upgrade keeps it: {feature:?}");
         }
     }
 }

@@ -50,11 +50,12 @@
 //! replicas that are in sync. An offline broker has the epoch 0 there. `changes/new_partitions.rs` writes a
 //! partition record only if the first replica is offline.
 //!
-//! # Brokers of several versions
+//! # Brokers of two releases
 //!
-//! Brokers of several versions can run in one cluster, and a broker can go back to its earlier version.
-//! [`features`] says how to add data that an earlier version would misread. The files in a log directory need
-//! no feature level, and the head of the crate `ketcd_log` says why.
+//! This release can share a cluster with the previous one, and a broker can go back to it. A broker does not
+//! start beside brokers of an older release (`session/old_brokers.rs`), but it reads what any release has
+//! stored. [`features`] says how to add data that the previous release would misread. The files in a log
+//! directory need no feature level, and the head of the crate `ketcd_log` says why.
 //!
 //! # Restores
 //!

@@ -14,7 +14,7 @@ use ketcd_base::types::{Offset, TopicId};
 use ketcd_config::value::is_true;
 
 use super::error::MetadataError;
-use super::features::{self, STRAY_LOGS, TIERED_VERSION};
+use super::features::{self, TIERED_VERSION};
 use super::image::{ClusterImage, ConfigEntity, TopicImage};
 use super::keys::{Key, Keys, Position, Setting, ValueError};
 use super::txn::{Guard, GuardedTxn};
@@ -302,11 +302,8 @@ impl ClusterImage {
         self.first_tiered().is_some() || self.tiers_to_empty().next().is_some()
     }
 
-    /// Fails unless the feature levels keep out all versions that would take evicted records for deleted
-    /// ones.
+    /// Fails unless [`TIERED_VERSION`] is finalized.
     pub fn check_tiering(&self) -> Result<(), MetadataError> {
-        // The first version checks no other feature.
-        self.check_level(STRAY_LOGS, ENABLE)?;
         if features::find(TIERED_VERSION).is_some_and(|feature| self.level(feature) > 0) {
             return Ok(());
         }

@@ -222,7 +222,6 @@ impl Node {
             }
             follow_secrets(&broker, &security, &tasks, &stop);
             warn_of_strays(&broker);
-            broker.auth.log_subnets();
             wait_for_controller(&broker.cx).await;
             let bound = bound.with_connection_limits(broker.auth.connection_limits.subscribe());
             let server = Arc::new(bound.serve(Arc::new(BrokerService::new(Arc::clone(&broker))))?);

@@ -233,7 +233,7 @@ async fn apply(broker: &Arc<Broker>, files: &Files, work: &Work) -> Outcome<Plan
     let settings = configs::describe_one(&mut peer, &Resource::Broker(broker.id().get()), None).await?;
     present.defaults = Defaults::of(&settings);
     compare_passwords(broker, files, &mut present);
-    let owners = stored::read(&mut peer, OWNER, wanted, &present).await?;
+    let owners = stored::read(&mut peer).await?;
     let mut plan = Plan::new(wanted, &present, None);
     plan.keep_what_others_list(OWNER, &owners);
     plan.changes.retain(|change| work.includes(change));

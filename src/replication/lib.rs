@@ -68,11 +68,3 @@ pub use offline::{OfflineReason, Stage};
 pub use partition::{
     Acks, Appended, Applied, Losses, LossesSnapshot, Partition, PartitionError, Role, Source,
 };
-
-/// The names under which released versions of the library have [`events`] and [`PartitionEvents`].
-#[doc(hidden)]
-pub mod isr_checks {
-    pub use crate::events::{PartitionEvents as IsrCheckQueue, PartitionSet};
-}
-#[doc(hidden)]
-pub use isr_checks::IsrCheckQueue;

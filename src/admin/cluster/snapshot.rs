@@ -128,7 +128,7 @@ pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot>
 
     seen.in_sync = InSyncNeeds::of(cluster, &seen.metadata.topics).await?;
     if !seen.fenced.is_empty() && seen.silent.is_empty() {
-        // The first version of ketcd and Apache Kafka have no such list.
+        // Apache Kafka has no such list.
         seen.deleted = deleted(cluster).await.unwrap_or_default();
     }
     Ok(seen)
@@ -197,7 +197,7 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
             problems => problems?,
         };
         let warnings = peer.broker_config_entry(id, WARNINGS.name).await?;
-        // Older brokers and Apache Kafka have no such entries.
+        // Apache Kafka has no such entries.
         for (listed, all) in [(problems, &mut seen.problems), (warnings, &mut seen.warnings)] {
             let listed = listed.map(|value| read_problems(&value)).unwrap_or_default();
             all.extend(listed.into_iter().map(|problem| BrokerProblem { broker: id, ..problem }));

@@ -22,7 +22,7 @@ pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
         return Err(Error::failure("no broker reports its traffic")
             .at(cluster.address())
             .help("this needs the DescribeConfigs permission on the cluster")
-            .help("for Apache Kafka and an earlier ketcd: ketcd topic list --rate"));
+            .help("for Apache Kafka: ketcd topic list --rate"));
     }
     Ok(sum(&histories))
 }

@@ -9,14 +9,8 @@ use crate::prelude::*;
 pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
     let mut listed = Err(Error::new(ErrorKind::Temporary, "the cluster has no brokers"));
     for broker in cluster.brokers().await? {
-        let response = cluster.listed_by(broker, &DELETED_TOPICS, "deleted topics").await;
-        // During an upgrade, another broker may know where the logs are.
-        let is_complete =
-            response.as_ref().is_ok_and(|topics| topics.iter().all(|topic| topic.logs.is_some()));
-        if response.is_ok() || listed.is_err() {
-            listed = response;
-        }
-        if is_complete {
+        listed = cluster.listed_by(broker, &DELETED_TOPICS, "deleted topics").await;
+        if listed.is_ok() {
             break;
         }
     }
@@ -25,8 +19,7 @@ pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
 
 /// Describes the logs on a broker that are needed to undelete topics completely; `None` if they need none.
 pub fn logs_to_undelete(deleted: &[DeletedTopic], broker: i32) -> Option<String> {
-    let needs =
-        |topic: &&DeletedTopic| topic.logs.iter().flat_map(|logs| &logs.needed).any(|id| id.get() == broker);
+    let needs = |topic: &&DeletedTopic| topic.logs.needed.iter().any(|id| id.get() == broker);
     let topics: Vec<_> = deleted.iter().filter(needs).collect();
     let last = topics.iter().max_by_key(|topic| topic.until_ms)?;
     let more = if topics.len() > 1 { format!(" and {} more", topics.len() - 1) } else { String::new() };

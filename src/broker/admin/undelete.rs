@@ -136,7 +136,7 @@ impl Admin {
                 partitions: value.assignment.len(),
                 deleted_ms,
                 until_ms,
-                logs: Some(kept_logs_of(&image, value)),
+                logs: kept_logs_of(&image, value),
             })
         });
         let mut deleted: Vec<_> = deleted.collect();
@@ -189,7 +189,7 @@ fn check_holders(image: &ClusterImage, topic: &TopicValue, unclean: bool) -> Res
             "is offline, and the others may lack some of their records: start it, or give those records up \
              with ketcd topic undelete --unclean"
         } else if !topic.remaining.contains(&broker) {
-            "has deleted them: it ran an earlier version"
+            "has deleted them"
         } else if !has_kept(topic, broker) {
             "has not set them aside yet: try again, or stop that broker first if one of its disks is full or \
              has failed"

@@ -2,7 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_base::{info, warn};
 use ketcd_metadata::MetadataError;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_resources::subject;
@@ -35,19 +34,6 @@ impl Auth {
             (resource.clone(), entries.collect::<BTreeSet<_>>())
         });
         selected.filter(|(_, entries)| !entries.is_empty()).collect()
-    }
-
-    /// Logs the ACLs for subnets, which versions up to 0.5.0 have stored and ignored.
-    pub fn log_subnets(&self) {
-        for (resource, entries) in self.cx.image().acls.iter() {
-            for acl in entries.iter() {
-                match acl.subnet() {
-                    Ok(None) => {}
-                    Ok(Some(_)) => info!(%resource, %acl, "an ACL applies to a subnet"),
-                    Err(cause) => warn!(%resource, %acl, %cause, "an ACL applies to no client"),
-                }
-            }
-        }
     }
 
     /// Adds ACLs to a resource. Existing ones stay as they are.

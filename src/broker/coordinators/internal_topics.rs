@@ -85,11 +85,6 @@ impl Coordinators {
                 "the restored metadata lacks it, and an operator must decide: see ketcd cluster health";
             return Err(cause.into());
         }
-        if let Some(broker) = topic.feature.and_then(|feature| image.broker_without(feature)) {
-            let cause = format!("broker {broker} runs an earlier version, which does not support it");
-            warn!(%cause, "{} cannot be created", topic.title);
-            return Err(cause.into());
-        }
         let replicas = initial_replicas(&image, topic.replication_factor);
         let spec = TopicSpec {
             name: topic.name.to_owned(),
@@ -304,7 +299,6 @@ mod tests {
             title: "topic",
             partitions: 1,
             replication_factor: 3,
-            feature: None,
             configs: vec![("cleanup.policy", "compact".to_owned())],
         };
         let of = |replicas| configs(&topic, replicas).get("min.insync.replicas").cloned();

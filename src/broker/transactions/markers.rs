@@ -16,7 +16,7 @@ use ketcd_client::{BrokerConn, ClientError};
 use ketcd_coordinator::group::OFFSETS_TOPIC;
 use ketcd_coordinator::group::command::{EndTransaction, MarkerRefusal};
 use ketcd_coordinator::transaction::command::{Command, WriteMarkers};
-pub use ketcd_coordinator::transaction::ends_marker;
+use ketcd_coordinator::transaction::ends_marker;
 use ketcd_coordinator::transaction::state::Partitions;
 use ketcd_log::{AppendError, AppendOptions, Origin};
 use ketcd_metadata::image::ClusterImage;

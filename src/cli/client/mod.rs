@@ -8,9 +8,9 @@ mod settings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-pub use ketcd_admin::client::*;
+use ketcd_admin::client::*;
 use ketcd_admin::{Error, ErrorKind, Outcome};
-pub use ketcd_perf::reader;
+use ketcd_perf::reader;
 
 use self::bootstrap::{Bootstrap, BootstrapParser, Source, VARIABLE};
 use self::security::ClientSecurityArgs;

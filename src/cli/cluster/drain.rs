@@ -97,7 +97,7 @@ pub async fn run(args: DrainArgs) -> Outcome {
         let moves = preview::moves(&plan.moves, args.common.output.format);
         return preview::print(&plan, args.common.output, copies(&plan) + moves);
     }
-    // Earlier versions have no plan.
+    // The drain begins also if no broker can compute its plan now.
     let plan = if replicas { preview::read(&mut cluster, &report).await.ok() } else { None };
 
     let keys: &[&str] = match (args.undo, replicas) {
@@ -156,8 +156,7 @@ pub async fn run(args: DrainArgs) -> Outcome {
         .await;
     }
     if replicas && ended.is_ok() {
-        // The first version of ketcd has no such list.
-        drained.needed_logs = logs_to_undelete(&deleted(&mut cluster).await.unwrap_or_default(), broker);
+        drained.needed_logs = logs_to_undelete(&deleted(&mut cluster).await?, broker);
     }
     drained.plan = plan;
     args.common.output.print(&drained, |_| Screen::line(sentence(&drained, replicas)))?;

@@ -10,7 +10,7 @@ mod rebalance;
 pub mod traffic;
 mod unregister;
 
-pub use ketcd_admin::cluster::{Report, state};
+use ketcd_admin::cluster::{Report, state};
 
 use crate::prelude::*;
 

@@ -40,7 +40,7 @@ pub async fn run(args: UnregisterArgs) -> Outcome {
             .help(format!("give them to other brokers, also if it is permanently gone: {drain}"))
             .help("a partition without another replica cannot move: delete its topic"));
     }
-    // The first version of ketcd and Apache Kafka have no such list.
+    // Apache Kafka has no such list.
     if let Some(logs) = logs_to_undelete(&deleted(&mut cluster).await.unwrap_or_default(), args.broker) {
         confirm(args.yes, &format!("unregister broker {}, which may have {logs}", args.broker))?;
     }

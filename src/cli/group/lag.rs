@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use ketcd_admin::group::lag::PartitionLag;
-pub use ketcd_admin::group::lag::{GroupLag, lags};
+use ketcd_admin::group::lag::{GroupLag, lags};
 
 use crate::prelude::*;
 

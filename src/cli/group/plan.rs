@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use ketcd_admin::client::start::{self, Start};
-pub use ketcd_admin::group::seek::{Move, moves_to};
+use ketcd_admin::group::seek::{Move, moves_to};
 use ketcd_base::types::Millis;
 
 use crate::prelude::*;

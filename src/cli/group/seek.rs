@@ -2,7 +2,7 @@
 
 use ketcd_admin::group::committed::Offsets;
 use ketcd_admin::group::members::describe;
-pub use ketcd_admin::group::seek::apply;
+use ketcd_admin::group::seek::apply;
 
 use super::plan::{Move, SeekTarget};
 use crate::prelude::*;

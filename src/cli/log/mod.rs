@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 use ketcd_base::sys::DirectoryLock;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::read;
-pub use ketcd_records::segments::index;
+use ketcd_records::segments::index;
 
 use crate::prelude::*;
 

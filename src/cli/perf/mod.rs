@@ -8,7 +8,7 @@ pub mod report;
 pub mod setup;
 pub mod transactions;
 
-pub use ketcd_perf::{baseline, batch, pace, run};
+use ketcd_perf::{baseline, batch, pace, run};
 
 use crate::prelude::*;
 

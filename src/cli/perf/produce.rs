@@ -5,7 +5,7 @@ use ketcd_admin::client::records::Acks;
 use ketcd_perf::baseline;
 use ketcd_perf::batch::Batch;
 use ketcd_perf::pace::Schedule;
-pub use ketcd_perf::produce::PerfProducer;
+use ketcd_perf::produce::PerfProducer;
 use ketcd_perf::run::Run;
 use ketcd_protocol::records::compression::Codec;
 

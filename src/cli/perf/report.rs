@@ -4,9 +4,9 @@ use futures_util::future::LocalBoxFuture;
 use ketcd_base::telemetry::process::Usage;
 use ketcd_client::admin::topics;
 use ketcd_perf::latencies::round;
-pub use ketcd_perf::latencies::{Latencies, LatencySummary};
+use ketcd_perf::latencies::{Latencies, LatencySummary};
 use ketcd_perf::run::{Measured, Plan, Run};
-pub use ketcd_perf::run::{Sample, Totals};
+use ketcd_perf::run::{Sample, Totals};
 
 use super::leftovers::Leftovers;
 use super::setup::RunArgs;

@@ -1,7 +1,7 @@
 //! `ketcd acl`: ACLs, over Kafka's protocol.
 
 use ketcd_admin::acl::word;
-pub use ketcd_admin::acl::{AclRow, rows};
+use ketcd_admin::acl::{AclRow, rows};
 use ketcd_client::admin::acls::{self, Filter};
 use ketcd_security::Principal;
 use ketcd_security::authorizer::{

@@ -2,7 +2,7 @@
 
 use std::path::{Path, PathBuf};
 
-pub use ketcd_admin::user::{User, all};
+use ketcd_admin::user::{User, all};
 use ketcd_base::sys;
 use ketcd_base::types::random;
 use ketcd_client::admin::users;

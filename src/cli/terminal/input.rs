@@ -3,7 +3,7 @@
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-pub use ketcd_admin::client::records::Acks;
+use ketcd_admin::client::records::Acks;
 use ketcd_admin::{Error, Outcome};
 use ketcd_base::sys;
 use ketcd_protocol::records::compression::Codec;

@@ -1,6 +1,6 @@
 //! `ketcd topic describe`: shows partitions, offsets and configuration.
 
-pub use ketcd_admin::topic::describe::{Topic, describe};
+use ketcd_admin::topic::describe::{Topic, describe};
 use ketcd_admin::topic::in_sync::is_under_replicated;
 
 use super::usage::UsageArgs;

@@ -11,7 +11,7 @@ use ketcd_records::produce::encoding::{Encoding, SchemaChoice};
 use ketcd_records::produce::input::LineFormat;
 use ketcd_records::produce::sender::Written;
 use ketcd_records::produce::{Producer, Sent, Settings, records};
-pub use ketcd_records::produce::{partitioner, sender};
+use ketcd_records::produce::{partitioner, sender};
 
 use super::consume::decoding::RegistryArgs;
 use super::consume::format::{Pattern, RecordFormat};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ketcd_admin::topic::deleted::time;
-pub use ketcd_admin::topic::deleted::{deleted, logs_to_undelete};
+use ketcd_admin::topic::deleted::{deleted, logs_to_undelete};
 use ketcd_base::types::TopicId;
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd_broker::admin::undelete::UNCLEAN_CONFIG;
@@ -85,7 +85,6 @@ pub async fn run(args: UndeleteArgs) -> Outcome {
     }
 
     let mut configs = vec![(TOPIC_ID_CONFIG.to_owned(), id.to_string())];
-    // Earlier versions refuse this key, and list no offline brokers.
     if args.unclean && !logs.offline.is_empty() {
         configs.push((UNCLEAN_CONFIG.to_owned(), true.to_string()));
     }
@@ -107,7 +106,7 @@ async fn settled_logs(cluster: &mut Cluster, id: TopicId) -> Outcome<KeptLogs> {
     let mut logs = None;
     let settled = retry(Some(KEPT_WITHIN), async || {
         let topic = deleted(cluster).await?.into_iter().find(|topic| topic.id == id);
-        let listed = logs.insert(topic.and_then(|topic| topic.logs).unwrap_or_default());
+        let listed = logs.insert(topic.map(|topic| topic.logs).unwrap_or_default());
         match listed.pending.first() {
             Some(broker) => {
                 Err(Error::new(ErrorKind::Temporary, format!("broker {broker} has not set its logs aside")))

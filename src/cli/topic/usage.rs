@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use ketcd_admin::topic::usage::UsageQuery;
-pub use ketcd_admin::topic::usage::{Usage, Usages};
+use ketcd_admin::topic::usage::{Usage, Usages};
 use serde_json::Value;
 
 use crate::prelude::*;

@@ -1,6 +1,6 @@
 //! `ketcd txn describe`: DescribeTransactions.
 
-pub use ketcd_admin::txn::describe::{Described, describe};
+use ketcd_admin::txn::describe::{Described, describe};
 use ketcd_base::types::Clock;
 
 use crate::prelude::*;

@@ -42,7 +42,7 @@ pub struct MarkChanges {
 /// The mark of a topic, `None` if the topic is no mirror, or the reason why the topic cannot be described.
 pub type DescribedMark = Result<Option<MirrorMark>, AdminError>;
 
-/// Returns the mark of each topic by its name. Apache Kafka and earlier versions of ketcd have no mirrors.
+/// Returns the mark of each topic by its name. Apache Kafka has no mirrors.
 pub async fn marks(
     peer: &mut BrokerConn,
     topics: impl IntoIterator<Item = String>,

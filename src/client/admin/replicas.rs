@@ -23,8 +23,8 @@ pub struct Candidate {
 }
 
 impl Candidate {
-    /// The brokers of `metadata`, with the nodes that `peer` knows. It may be of an earlier version, or
-    /// refuse the user: then they have none.
+    /// The brokers of `metadata`, with the nodes that `peer` knows. If it is Apache Kafka or refuses the
+    /// user, they have none.
     pub async fn all_in(metadata: &MetadataResponse, peer: &mut BrokerConn) -> Vec<Self> {
         let running = metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
         let mut nodes = ask(peer, running, NODES).await.unwrap_or_default();
@@ -62,7 +62,7 @@ impl Candidate {
     }
 }
 
-/// Reads a report of `peer`, which is one of the `running` brokers. `None` if it is of an earlier version, or
+/// Reads a report of `peer`, which is one of the `running` brokers. `None` if it is Apache Kafka, or
 /// refuses the user.
 async fn ask<T: DeserializeOwned>(peer: &mut BrokerConn, running: Vec<i32>, report: Report<T>) -> Option<T> {
     // A broker reports only under its own id, which a connection does not tell.
@@ -83,7 +83,7 @@ pub struct Unhealthy {
 }
 
 impl Unhealthy {
-    /// Asks `peer` about a topic. If it is of an earlier version, or the user may not read the topic's
+    /// Asks `peer` about a topic. If it is Apache Kafka, or the user may not read the topic's
     /// configuration, no damage is known.
     pub async fn of(topic: &str, peer: &mut BrokerConn) -> Result<Self, AdminError> {
         let asked = MetadataRequestTopic::default().with_name(Some(topic_name(topic)));

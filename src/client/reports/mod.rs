@@ -78,15 +78,13 @@ impl<T: DeserializeOwned> Report<T> {
 
 /// The broker's problems that are failures. A reader must expect kinds that it does not know.
 pub const PROBLEMS: Report<Vec<Problem>> = Report::new("ketcd.problems");
-/// Its warnings. They have their own entry, because earlier versions of `ketcd cluster health` fail for
-/// everything in [`PROBLEMS`].
+/// Its warnings, for which `ketcd cluster health` does not fail.
 pub const WARNINGS: Report<Vec<Problem>> = Report::new("ketcd.warnings");
 /// Its version and its recent traffic.
 pub const STATUS: Report<Status> = Report::new("ketcd.status");
-/// The nodes of all registered brokers that have one, by their ids. Earlier versions lack this entry.
+/// The nodes of all registered brokers that have one, by their ids.
 pub const NODES: Report<BTreeMap<i32, String>> = Report::new("ketcd.nodes");
-/// The brokers that are offline or shutting down, and that may get new replicas. Earlier versions lack this
-/// entry.
+/// The brokers that are offline or shutting down, and that may get new replicas.
 pub const OFFLINE_BROKERS: Report<Vec<i32>> = Report::new("ketcd.offline.brokers");
 /// Its stray logs.
 pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
@@ -94,32 +92,29 @@ pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
 pub const DELETED_TOPICS: Report<Vec<DeletedTopic>> = Report::new("ketcd.deleted.topics");
 /// What a rebalance would move.
 pub const REBALANCE_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.rebalance.plan");
-/// What would move if the broker in the argument left. Earlier versions lack this entry.
+/// What would move if the broker in the argument left.
 pub const DRAIN_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.drain.plan.");
-/// One report of its logs after a restore of etcd, or one `None` while it cannot give it. Earlier versions
-/// lack this entry.
+/// One report of its logs after a restore of etcd, or one `None` while it cannot give it.
 pub const RESTORED_LOGS: Report<Vec<Option<RestoredLogs>>> = Report::new("ketcd.restored.report");
-/// The response to the [`LinkProbe`] in the argument. Earlier versions lack this entry.
+/// The response to the [`LinkProbe`] in the argument.
 pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
 /// The logs that can be compared now, among the partitions in the argument. The argument is an array of topic
-/// ids with partition indexes. Earlier versions lack this entry.
+/// ids with partition indexes.
 pub const LOGS: Report<Vec<RestoredLog>> = Report::new("ketcd.logs.");
-/// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open. Earlier versions
-/// lack this entry.
+/// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open.
 pub const HOLES: Report<Option<ReplicaHoles>> = Report::new("ketcd.holes.");
 /// The broker's replicas that are known to be damaged. As an entry of a topic, it lists that topic's damaged
-/// replicas on all brokers. Earlier versions lack this entry.
+/// replicas on all brokers.
 pub const DAMAGED: Report<Vec<DamagedReplica>> = Report::new("ketcd.damaged");
-/// What an operator can give up on the broker, with [`UNREADABLE_TAG`]. Earlier versions lack this entry.
+/// What an operator can give up on the broker, with [`UNREADABLE_TAG`].
 pub const LOSSES: Report<Vec<LostRange>> = Report::new("ketcd.losses");
-/// The last removals of records from the partition whose name is the argument. Earlier versions lack this
-/// entry.
+/// The last removals of records from the partition whose name is the argument.
 pub const REMOVALS: Report<Vec<RemovalReport>> = Report::new("ketcd.removals.");
-/// The tiers of those partitions of a topic that the broker leads. Earlier versions lack this entry.
+/// The tiers of those partitions of a topic that the broker leads.
 pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
-/// The mark of a topic, or `None` if the topic is no mirror. Earlier versions lack this entry.
+/// The mark of a topic, or `None` if the topic is no mirror.
 pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
-/// Whether a topic was a mirror, and has been promoted. Earlier versions lack this entry.
+/// Whether a topic was a mirror, and has been promoted.
 pub const PROMOTED: Report<bool> = Report::new("ketcd.mirror.promoted");
 /// Why a partition of a topic has its leader. The argument is its index.
 pub const WHY: Report<PartitionReport> = Report::new("ketcd.why.");
@@ -301,9 +296,7 @@ pub struct DeletedTopic {
     pub partitions: usize,
     pub deleted_ms: Millis,
     pub until_ms: Millis,
-    /// `None`: the broker that lists the topic runs an earlier version.
-    #[serde(default)]
-    pub logs: Option<KeptLogs>,
+    pub logs: KeptLogs,
 }
 
 /// Where the records of a deleted topic are.
@@ -313,8 +306,7 @@ pub struct KeptLogs {
     pub needed: Vec<BrokerId>,
     /// The brokers in `needed` that are offline or unregistered, or have a directory that is offline.
     pub missing: Vec<BrokerId>,
-    /// The brokers in `missing` that are not running. Earlier versions cannot undelete a topic without these
-    /// brokers, and leave this list empty.
+    /// The brokers in `missing` that are not running.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
     pub offline: Vec<BrokerId>,
     /// Running brokers that have not set their logs aside yet. Until they have, `needed` and `missing` may

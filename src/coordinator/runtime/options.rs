@@ -28,8 +28,6 @@ pub struct InternalTopic {
     pub partitions: i32,
     /// The replication factor. With fewer live brokers, the topic gets fewer replicas.
     pub replication_factor: i16,
-    /// The topic is created when every broker knows this feature.
-    pub feature: Option<&'static str>,
     /// Its configuration. Without `min.insync.replicas`, that depends on the number of replicas.
     pub configs: Vec<(&'static str, String)>,
 }

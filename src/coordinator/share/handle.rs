@@ -6,7 +6,6 @@ use std::sync::Arc;
 use ketcd_base::types::TopicId;
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_config::ShareConfig;
-use ketcd_metadata::features::SHARE_VERSION;
 use ketcd_protocol::records::compression::Codec;
 
 use super::shard::ShareShard;
@@ -48,7 +47,6 @@ impl From<&ShareConfig> for RuntimeOptions {
                 title: "share state topic",
                 partitions: config.state_topic_partitions,
                 replication_factor: config.state_topic_replication_factor,
-                feature: Some(SHARE_VERSION),
                 configs,
             },
             codec: Codec::from_id(config.state_topic_compression_codec).unwrap_or(Codec::None),

@@ -3,7 +3,6 @@
 use std::time::Duration;
 
 use ketcd_config::TransactionConfig;
-use ketcd_metadata::features::TRANSACTION_VERSION;
 use ketcd_protocol::records::compression::Codec;
 
 use super::shard::TransactionShard;
@@ -34,7 +33,6 @@ impl From<&TransactionConfig> for RuntimeOptions {
                 title: "transactions topic",
                 partitions: config.state_log_partitions,
                 replication_factor: config.state_log_replication_factor,
-                feature: Some(TRANSACTION_VERSION),
                 configs,
             },
             codec: Codec::None,

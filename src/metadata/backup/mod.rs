@@ -22,7 +22,6 @@ use serde_json::value::{RawValue, to_raw_value};
 use uuid::Uuid;
 
 use super::error::MetadataError;
-use super::features;
 use super::image::apply::{self, Change, KeyEvent};
 use super::image::{ClusterImage, ConfigEntity};
 use super::keys::{
@@ -222,19 +221,15 @@ impl Backup {
     /// not used again.
     pub fn skip_lost(&mut self, now: Millis) {
         let image = self.image();
-        let has_topic_epochs =
-            image.features.get(features::KETCD_VERSION).is_some_and(|level| *level >= features::STRAY_LOGS);
         for topic in image.topics.values().filter(|topic| !topic.deleting) {
             for (partition, index) in topic.partitions.iter().zip(0..) {
                 let has_record = partition.partition_epoch.get() > 0;
-                if (has_record || !has_topic_epochs)
-                    && let Some(mut record) = image.partition_record(topic.id, index)
-                {
+                if has_record && let Some(mut record) = image.partition_record(topic.id, index) {
                     skip(&mut record.value.leader_epoch);
                     self.put_record(&Key::Partition(topic.id, index), &record);
                 }
             }
-            if has_topic_epochs && let Some(value) = image.topic_values.get(&topic.id) {
+            if let Some(value) = image.topic_values.get(&topic.id) {
                 let mut value = value.as_ref().clone();
                 skip(&mut value.leader_epoch);
                 self.put(&Key::TopicById(topic.id), value);
@@ -450,7 +445,7 @@ mod tests {
             let image = ClusterImage { features: Arc::new(cluster.levels()), ..ClusterImage::default() };
             let kept = Backup::of_image(&image, 0).image();
             assert_eq!(kept.features, image.features);
-            let feature = features::find("transaction.version").unwrap();
+            let feature = crate::features::find("transaction.version").unwrap();
             assert_eq!(kept.level(feature), transactions);
         }
     }

@@ -10,7 +10,6 @@ use ketcd_base::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 use super::new_partitions::NewPartitions;
 use super::{CurrentState, Decision};
 use crate::error::MetadataError;
-use crate::features::STRAY_LOGS;
 use crate::handle::Metadata;
 use crate::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
 use crate::keys::{ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo};
@@ -225,9 +224,6 @@ impl NewTopic {
             let why = "it was permanently deleted or undeleted meanwhile".to_owned();
             return Err(MetadataError::Invalid { what, why });
         }
-        if self.adopts_logs_from.is_some() {
-            now.image.check_level(STRAY_LOGS, &what)?;
-        }
         if tiers::is_enabled(&self.configs) {
             now.image.check_tiering()?;
         }
@@ -294,7 +290,6 @@ fn extend(
         return Err(MetadataError::Conflict { what: format!("topic {name}"), attempts: 1 });
     }
     if let Some(leader_epoch) = adopts_logs_from {
-        now.image.check_level(STRAY_LOGS, &format!("topic {name}"))?;
         record.value.leader_epoch = record.value.leader_epoch.max(leader_epoch);
     }
 

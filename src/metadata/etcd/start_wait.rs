@@ -62,7 +62,8 @@ impl StartWait {
                     | MetadataError::ClusterInBucket { .. }
                     | MetadataError::BucketUnknown { .. }
             );
-        let waits = is_retriable || (self.waits_for_operator && needs_restore);
+        let has_old_broker = matches!(error, MetadataError::OldBroker { .. });
+        let waits = is_retriable || has_old_broker || (self.waits_for_operator && needs_restore);
         if !waits {
             return Err(error);
         }
@@ -85,6 +86,8 @@ impl StartWait {
             };
             let what = if is_retriable {
                 "etcd is unreachable: the start waits for it"
+            } else if has_old_broker {
+                "a broker of an old release is registered: the start waits until it has stopped"
             } else if matches!(error, MetadataError::BucketUnknown { .. }) {
                 "the bucket cannot be read: the start waits for it"
             } else {

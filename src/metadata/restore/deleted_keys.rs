@@ -15,15 +15,9 @@ use crate::image::ClusterImage;
 use crate::keys::{ConfigEntity, Key};
 
 /// Returns the settings whose keys `fresh` lacks, although no broker can have deleted them: brokers only
-/// empty such keys. Finds nothing while a broker of an earlier version is registered, because those versions
-/// do delete the keys. The cost is linear in the number of changes.
+/// empty such keys. The cost is linear in the number of changes.
 pub fn settings(known: &ClusterImage, fresh: &ClusterImage) -> Vec<Difference> {
-    let has_earlier_version =
-        known.brokers.values().chain(fresh.brokers.values()).any(|live| !live.keeps_empty_keys);
-    if has_earlier_version
-        || known.cluster_id != fresh.cluster_id
-        || known.position().restore() != fresh.position().restore()
-    {
+    if known.cluster_id != fresh.cluster_id || known.position().restore() != fresh.position().restore() {
         return Vec::new();
     }
 

@@ -4,6 +4,7 @@
 //! The supervisor ([`supervisor`]) runs on its own thread and writes [`Session`]; every thread reads it. A
 //! lease shows liveness only (rule E5). This module decides when this broker must regard *itself* as fenced.
 
+pub(super) mod old_brokers;
 pub(super) mod probe;
 pub(super) mod register;
 mod renewals;

@@ -85,9 +85,11 @@ impl Registrar {
     /// Errors: [`MetadataError::Unreachable`] can be retried; the others need an operator.
     pub async fn register(&mut self, data_may_be_lost: bool) -> Result<AcceptedRegistration, MetadataError> {
         for _ in 0..ATTEMPTS {
-            let (cluster, last) = tokio::join!(self.check_cluster(), self.last_registration());
+            let (cluster, last, releases) =
+                tokio::join!(self.check_cluster(), self.last_registration(), self.check_releases());
             let cluster = cluster?;
             let last = last?;
+            releases?;
             // Restored metadata may be in a new etcd.
             if (self.first || self.session.is_after_restore()) && self.options.creates_login {
                 self.connector.enable_auth(&self.keys, &self.options.connection).await?;
@@ -145,6 +147,15 @@ impl Registrar {
             }
         }
         Err(MetadataError::Conflict { what: "registration".into(), attempts: ATTEMPTS })
+    }
+
+    /// Fails at the start while a broker of a release that is too old is registered. A running broker
+    /// registers again beside such a broker, because a refusal would stop its clients.
+    async fn check_releases(&self) -> Result<(), MetadataError> {
+        if self.session.broker().is_some() {
+            return Ok(());
+        }
+        self.connector.check_releases(&self.keys, self.node_id).await
     }
 
     /// Reads the last registration under this node id. There is none before an automatic id is taken.

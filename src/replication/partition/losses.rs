@@ -237,8 +237,8 @@ impl Losses {
 #[serde(from = "StoredLosses", into = "StoredLosses")]
 pub struct LossesSnapshot(Arc<OrdMap<PartitionId, ReplicaLosses>>);
 
-/// The losses as the file `ketcd-damage` has them. The names of the fields are part of that format. Version
-/// 0.6.0 knows only `losses`, and ignores the other fields.
+/// The losses as the file `ketcd-damage` has them. The names of the fields are part of that format. A file
+/// of release 0.6.0 has only `losses`.
 #[derive(Default, Serialize, Deserialize)]
 #[serde(default)]
 struct StoredLosses {

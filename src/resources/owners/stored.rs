@@ -7,8 +7,6 @@
 //! | [`Applied::Everything`] | the name and the key of each entry of all others, as JSON | their values |
 //! | [`Applied::EarlierList`] | subjects that an earlier version has made | [`Claim::made`] |
 
-use std::collections::BTreeSet;
-
 use futures_util::future::BoxFuture;
 use ketcd_client::BrokerConn;
 use ketcd_client::admin::AdminError;
@@ -16,13 +14,8 @@ use ketcd_client::admin::configs::{self, Resource};
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_metadata::keys::Applied;
 
-use super::{Claim, Edits, Owners, identities, listings};
-use crate::current::Current;
-use crate::{Configs, Desired};
-
-/// A key that is always in the resource [`Applied::Everything`]. A broker of an earlier version does not
-/// compose that resource, and without this key its response would look like a cluster that has no entries.
-const COMPLETE: &str = "complete";
+use super::{Claim, Edits, Owners};
+use crate::Configs;
 
 fn resource(name: &Applied) -> Resource {
     Resource::Applied(name.to_string())
@@ -43,8 +36,6 @@ pub fn all_entries(image: &ClusterImage) -> Vec<(String, String)> {
             );
         }
     }
-
-    all.push((COMPLETE.to_owned(), String::new()));
     all
 }
 
@@ -87,22 +78,9 @@ impl Owners {
 }
 
 /// The claims of all owners.
-pub fn read<'a>(
-    peer: &'a mut BrokerConn,
-    owner: &'a str,
-    wanted: &'a Desired,
-    present: &'a Current,
-) -> BoxFuture<'a, Result<Owners, AdminError>> {
+pub fn read(peer: &mut BrokerConn) -> BoxFuture<'_, Result<Owners, AdminError>> {
     Box::pin(async move {
         let all = configs::describe_one(peer, &resource(&Applied::Everything), None).await?;
-        if !all.iter().any(|entry| entry.key == COMPLETE) {
-            // A broker of an earlier version returns only the resources that are named.
-            let subjects: BTreeSet<String> =
-                listings(wanted, present).into_keys().chain(identities(present).into_keys()).collect();
-            let mut names: Vec<_> = subjects.into_iter().map(|subject| Applied::Claims { subject }).collect();
-            names.push(Applied::EarlierList { owner: owner.to_owned() });
-            return read_named(peer, &names).await;
-        }
         Ok(Owners::from_entries(all.into_iter().filter_map(|entry| {
             let (name, key) = serde_json::from_str(&entry.key).ok()?;
             Some((name, key, entry.value?))
@@ -112,11 +90,7 @@ pub fn read<'a>(
 
 /// The claims on one object.
 pub async fn read_one(peer: &mut BrokerConn, subject: &str) -> Result<Owners, AdminError> {
-    read_named(peer, &[Applied::claims_on(subject)]).await
-}
-
-async fn read_named(peer: &mut BrokerConn, names: &[Applied]) -> Result<Owners, AdminError> {
-    let resources: Vec<_> = names.iter().map(resource).collect();
+    let resources = [resource(&Applied::claims_on(subject))];
     let entries = configs::describe(peer, &resources, None).await?.into_iter().flat_map(|(name, entries)| {
         entries.into_iter().filter_map(move |entry| Some((name.clone(), entry.key, entry.value?)))
     });

@@ -134,7 +134,7 @@ pub struct World {
     backlog: BTreeMap<BrokerId, Vec<Event>>,
     watching: BTreeSet<BrokerId>,
     pub net: CutConnections,
-    /// Without probes, brokers act as earlier versions do.
+    /// Without probes, brokers notice a broken link only by their timeouts.
     pub has_probes: bool,
     pub rates: Rates,
     pub disks: Disks,

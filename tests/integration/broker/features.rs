@@ -6,8 +6,8 @@ use harness::eventually;
 use ketcd::broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd::client::BrokerConn;
 use ketcd::client::messages::update_features_request::FeatureUpdateKey;
-use ketcd::client::messages::{ApiVersionsRequest, FindCoordinatorRequest, UpdateFeaturesRequest};
-use ketcd::metadata::features::KETCD_VERSION;
+use ketcd::client::messages::{ApiVersionsRequest, UpdateFeaturesRequest};
+use ketcd::metadata::features::{KETCD_VERSION, Levels};
 use ketcd::protocol::error::ErrorCode;
 use ketcd::types::TopicId;
 use serde_json::{Value, json};
@@ -18,7 +18,6 @@ use crate::broker::member::committed;
 /// Upgrade types on the wire.
 const UPGRADE: i8 = 1;
 const SAFE_DOWNGRADE: i8 = 2;
-const UNSAFE_DOWNGRADE: i8 = 3;
 
 /// The finalized level.
 async fn level(peer: &mut BrokerConn) -> i16 {
@@ -57,13 +56,14 @@ async fn stored(etcd: &mut Client, part: &str) -> (String, Value) {
     (found.key_str().unwrap().to_owned(), serde_json::from_slice(found.value()).unwrap())
 }
 
-/// Registers broker 77 as an earlier version does, which has no features. Returns its key.
-async fn register_earlier_version(etcd: &mut Client) -> String {
+/// Registers a broker 77 that supports only level 1. Returns its key.
+async fn register_broker_of_level_1(etcd: &mut Client) -> String {
     let (key, mut value) = stored(etcd, "/brokers/live/").await;
-    value.as_object_mut().unwrap().remove("features").expect("this version names its features");
-    let earlier = format!("{}/77", key.rsplit_once('/').unwrap().0);
-    etcd.put(earlier.as_str(), value.to_string(), None).await.unwrap();
-    earlier
+    let levels = Levels { min: 1, max: 1 };
+    value["features"][KETCD_VERSION] = json!(levels);
+    let other = format!("{}/77", key.rsplit_once('/').unwrap().0);
+    etcd.put(other.as_str(), value.to_string(), None).await.unwrap();
+    other
 }
 
 #[tokio::test]
@@ -83,7 +83,7 @@ async fn level_survives_restart_and_upgrade_needs_support_of_all_brokers() {
     let mut peer = connect(&broker.address).await;
     assert_eq!(level(&mut peer).await, 1, "a restart does not raise the level");
     let mut etcd = Client::connect([broker.etcd()], None).await.unwrap();
-    let earlier = register_earlier_version(&mut etcd).await;
+    let earlier = register_broker_of_level_1(&mut etcd).await;
     let (code, why) = set(&mut peer, 2, UPGRADE, false).await;
     assert_eq!(code, ErrorCode::InvalidUpdateVersion);
     assert!(why.contains("Broker 77 supports 1."), "{why}");
@@ -93,35 +93,6 @@ async fn level_survives_restart_and_upgrade_needs_support_of_all_brokers() {
     })
     .await;
     assert_eq!(level(&mut peer).await, 2);
-    broker.stop().await;
-}
-
-/// The earlier version would not note which records were aborted.
-#[tokio::test]
-async fn transactions_begin_when_every_broker_knows_them() {
-    let data = harness::directory();
-    let broker = OwnBroker::start(data.path(), &[]).await;
-    let mut peer = connect(&broker.address).await;
-    let mut etcd = Client::connect([broker.etcd()], None).await.unwrap();
-    let earlier = register_earlier_version(&mut etcd).await;
-    // A refusal of UpdateFeatures would not show that: it may have another cause, such as a slow etcd.
-    let knows_earlier = async || broker.node().broker().image().brokers.keys().any(|id| id.get() == 77);
-    eventually("the image with broker 77", knows_earlier).await;
-    let mut find = async || {
-        let find = FindCoordinatorRequest::default().with_key_type(1).with_coordinator_keys(vec![text("x")]);
-        let found = peer.call_at(&find, 4).await.unwrap().coordinators.remove(0);
-        (ErrorCode::from_code(found.error_code).unwrap(), found.error_message.unwrap_or_default().to_string())
-    };
-    let (code, why) = find().await;
-    assert_eq!(code, ErrorCode::CoordinatorNotAvailable);
-    assert!(why.contains("broker 77 runs an earlier version"), "{why}");
-    etcd.delete(earlier.as_str(), None).await.unwrap();
-    eventually("the coordinator", async || find().await.0 == ErrorCode::None).await;
-    assert_eq!(
-        set(&mut connect(&broker.address).await, 1, SAFE_DOWNGRADE, true).await.0,
-        ErrorCode::InvalidUpdateVersion
-    );
-    assert_eq!(set(&mut connect(&broker.address).await, 1, UNSAFE_DOWNGRADE, true).await.0, ErrorCode::None);
     broker.stop().await;
 }
 
@@ -163,9 +134,8 @@ async fn broker_without_support_for_finalized_level_does_not_start() {
     assert!(error.contains("level 3 of of.later.versions"), "{error}");
 }
 
-/// A version that ignores the first leader epoch of an adopted topic would truncate its logs.
 #[tokio::test]
-async fn adopting_logs_needs_level_2_and_prevents_downgrade() {
+async fn logs_are_adopted_at_level_1() {
     let data = harness::directory();
     let broker = OwnBroker::start(data.path(), &[]).await;
     let mut peer = connect(&broker.address).await;
@@ -178,15 +148,8 @@ async fn adopting_logs_needs_level_2_and_prevents_downgrade() {
     let mut peer = connect(&broker.address).await;
     assert_eq!(set(&mut peer, 1, SAFE_DOWNGRADE, false).await.0, ErrorCode::None);
     let id = TopicId::new(old.id).unwrap().to_string();
-    let refused = create_topic(&mut peer, &old.name, -1, &[(TOPIC_ID_CONFIG, &id)]).await;
-    assert_eq!(refused.error_code, ErrorCode::InvalidRequest.code(), "{refused:?}");
-    assert!(refused.error_message.unwrap().contains("ketcd.version=2"));
-    assert_eq!(set(&mut peer, 2, UPGRADE, false).await.0, ErrorCode::None);
     let adopted = create_topic(&mut peer, &old.name, -1, &[(TOPIC_ID_CONFIG, &id)]).await;
     assert_eq!(adopted.error_code, 0, "{adopted:?}");
-    let (code, why) = set(&mut peer, 1, SAFE_DOWNGRADE, false).await;
-    assert_eq!(code, ErrorCode::InvalidUpdateVersion);
-    assert!(why.contains("adopted"), "{why}");
     assert_eq!(values_of(fetch(&mut peer, &old.name, 0, 0).await.records.as_ref()), ["old"]);
     broker.stop().await;
 }

@@ -42,20 +42,6 @@ async fn disable_verification(broker: &str) {
 }
 
 #[test]
-fn level_of_versions_without_transactions_is_refused_after_transactions_even_if_the_cluster_has_it() {
-    let broker = Broker::start_ephemeral(&[]);
-    // The first request creates the topic of the coordinator.
-    assert_eq!(broker.run(&["txn", "describe", "unknown"]).code, 1);
-    for level in [2, 1] {
-        let refused = broker.run(&["cluster", "features", "ketcd.version=1"]);
-        let reason = "Transactions were used";
-        assert!(refused.code == 1 && refused.stderr.contains(reason), "at level {level}: {refused:?}");
-        broker.run(&["cluster", "features", "ketcd.version=1", "--unsafe"]).ok();
-    }
-    broker.run(&["cluster", "features", "ketcd.version=2"]).ok();
-}
-
-#[test]
 fn isolation_level_of_a_client_file_hides_aborted_records() {
     let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
     // The first request creates the topic of the coordinator.

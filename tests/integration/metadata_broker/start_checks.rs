@@ -1,12 +1,13 @@
 //! Starts that must be refused: another cluster, an etcd restored from a backup, a Kubernetes control plane,
-//! an unsupported feature level.
+//! an unsupported feature level, a broker of an old release.
 
 use std::time::Duration;
 
-use etcd_client::{Compare, CompareOp, Txn, TxnOp};
-use harness::directory;
+use etcd_client::{Compare, CompareOp, PutOptions, Txn, TxnOp};
 use harness::store::Server;
+use harness::{directory, eventually};
 use ketcd::metadata::features::{Direction, KETCD_VERSION, Update};
+use ketcd::metadata::keys::{BrokerImage, Record};
 use ketcd::metadata::{Metadata, MetadataError, MetadataOptions};
 use tempfile::TempDir;
 
@@ -22,6 +23,8 @@ crate::on_every_server!(
     producer_ids_that_another_broker_assigned_are_skipped,
     a_kubernetes_control_plane_is_refused_unless_forced,
     no_broker_joins_below_a_level_that_is_finalized_meanwhile,
+    start_waits_while_a_broker_of_an_old_release_is_registered,
+    own_registration_of_an_old_release_does_not_hold_up_the_start,
 );
 
 mod real {
@@ -268,4 +271,41 @@ async fn no_broker_joins_below_a_level_that_is_finalized_meanwhile(server: &mut 
         client.delete(format!("{live}2"), None).await.unwrap();
         broker.sees("one broker", |image| image.brokers.len() == 1).await;
     }
+}
+
+/// The options of a broker that registers as `version`.
+fn options_of_release(server: &Server, id: i32, state: &TempDir, version: &str) -> MetadataOptions {
+    let mut options = options(&server.endpoint(), Some(id), state.path());
+    version.clone_into(&mut options.registration.version);
+    options
+}
+
+async fn start_waits_while_a_broker_of_an_old_release_is_registered(server: &mut Server) {
+    let states = [directory(), directory(), directory()];
+    let previous = Metadata::connect(options_of_release(server, 1, &states[0], "0.7.0")).await.unwrap();
+    let old = Metadata::connect(options_of_release(server, 2, &states[1], "0.6.0")).await.unwrap();
+
+    let options = options_of_release(server, 3, &states[2], "0.8.0");
+    let waits_for = options.start_waits_for.clone();
+    let stop_old_broker = async {
+        let advice = "broker 2 runs ketcd 0.6.0";
+        eventually("the start waits", async || waits_for.get().is_some_and(|why| why.contains(advice))).await;
+        assert!(previous.image().brokers.keys().all(|id| id.get() != 3));
+        old.close().await;
+    };
+    let (started, ()) = tokio::join!(Metadata::connect(options), stop_old_broker);
+    assert_eq!(started.unwrap().image().brokers.keys().map(|id| id.get()).collect::<Vec<_>>(), [1, 3]);
+}
+
+async fn own_registration_of_an_old_release_does_not_hold_up_the_start(server: &mut Server) {
+    let state = directory();
+    let options = options_of_release(server, 1, &state, "0.8.0");
+    // The same incarnation shows that the registration is this broker's own, so the broker ends it.
+    let old = BrokerImage { version: "0.6.0".to_owned(), ..options.registration.clone() };
+    let mut client = server.client().await;
+    let lease = PutOptions::new().with_lease(client.lease_grant(600, None).await.unwrap().id());
+    client.put("/ketcd/test/brokers/live/1", Record::new(old).encode(), Some(lease)).await.unwrap();
+
+    let started = Metadata::connect(options).await.unwrap();
+    assert!(started.image().brokers.values().all(|broker| broker.version == "0.8.0"));
 }

@@ -1,8 +1,11 @@
-//! Upgrades a broker and a cluster from an earlier version of ketcd to this one and back. `make upgrades`
-//! builds each released version, and runs these tests with it.
+//! Upgrades a broker and a cluster from an earlier release to this one. `make upgrades` builds each release.
+//! It runs [`all_stopped`] with those before the previous release, and the other tests with the previous
+//! release, to which they also go back.
 
-use harness::{Broker, eventually_blocking};
+use harness::Broker;
 
+mod all_stopped;
+mod first_level;
 mod mirrors;
 mod offline_replicas;
 mod rolling;
@@ -28,13 +31,6 @@ fn restart(broker: &mut Broker, program: &str) {
 fn levels(broker: &Broker) -> Vec<String> {
     let printed = broker.run(&["cluster", "features", "-o", "plain"]).ok();
     printed.lines().map(|line| line.split('\t').take(2).collect::<Vec<_>>().join("=")).collect()
-}
-
-fn set_level(broker: &Broker, level: &str) {
-    eventually_blocking(level, || {
-        let output = broker.run(&["cluster", "features", level]);
-        (output.code == 0).then_some(()).ok_or(output.stderr)
-    });
 }
 
 /// A broker of this version, whose data directory the earlier version has created.

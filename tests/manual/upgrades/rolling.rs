@@ -1,11 +1,9 @@
-//! Upgrades a cluster, downgrades it and upgrades it again. If the earlier version does not support the
-//! newest feature level, that is then finalized: the earlier version cannot start until the level is lowered.
+//! Upgrades a cluster from the previous release, downgrades it and upgrades it again.
 
 use harness::cluster::Options;
 use harness::load::faults::{self, InjectedFaults};
 use harness::load::group::{self, PARTITIONS, caught_up, commits_go_on};
 use harness::load::{Load, TOPIC, Workload};
-use harness::program::ketcd;
 use harness::{Cluster, TIMEOUT, scenario};
 
 use super::{CURRENT, earlier};
@@ -20,46 +18,6 @@ async fn roll(cluster: &mut Cluster, load: &Load, program: &str, count: &mut Inj
         cluster.until_in_sync("__consumer_offsets").await;
         commits_go_on(&load.history).await;
     }
-}
-
-/// Sets the level of `ketcd.version`, or lists the features if `level` is `None`.
-fn features(cluster: &Cluster, level: Option<i32>) -> (i32, String) {
-    let bootstrap = cluster.bootstraps().join(",");
-    let level = level.map(|level| format!("ketcd.version={level}"));
-    let mut arguments = vec!["cluster", "features", "-b", &bootstrap, "-o", "plain", "--timeout", "2m"];
-    arguments.extend(level.as_deref());
-    ketcd(&arguments)
-}
-
-/// Finalizes the level that the earlier version does not support, and lowers it again.
-async fn level_rises_and_falls(
-    cluster: &mut Cluster,
-    load: &Load,
-    earlier: &str,
-    count: &mut InjectedFaults,
-) {
-    let half = cluster.ids()[0];
-    cluster.at(half).set_program(CURRENT);
-    faults::stop(cluster, load, half, count).await;
-    let (code, refused) = features(cluster, Some(2));
-    assert!(code == 1 && refused.contains("supports 1."), "{refused}");
-    roll(cluster, load, CURRENT, count).await;
-
-    let (code, listed) = features(cluster, None);
-    assert!(code == 0 && listed.contains("ketcd.version\t1\t"), "still level 1: {listed}");
-    let (code, raised) = features(cluster, Some(2));
-    assert_eq!(code, 0, "{raised}");
-    let last = *cluster.ids().last().unwrap();
-    assert!(cluster.stop(last).success());
-    cluster.at(last).set_program(earlier);
-    cluster.at(last).spawn();
-    let ended = cluster.at(last).wait();
-    assert!(!ended.success(), "the earlier version does not support level 2");
-    cluster.brokers[&last].wait_for_line(0, "layout 2");
-    let (code, lowered) = features(cluster, Some(1));
-    assert_eq!(code, 0, "{lowered}");
-    cluster.restart(last).await;
-    cluster.until_in_sync(TOPIC).await;
 }
 
 #[test]
@@ -77,11 +35,6 @@ fn cluster_is_upgraded_and_downgraded_under_load() {
 
         roll(&mut cluster, &load, CURRENT, &mut count).await;
         roll(&mut cluster, &load, &earlier, &mut count).await;
-        let (code, levels) = features(&cluster, None);
-        assert_eq!(code, 0, "{levels}");
-        if levels.contains("ketcd.version\t1\t") {
-            level_rises_and_falls(&mut cluster, &load, &earlier, &mut count).await;
-        }
         roll(&mut cluster, &load, CURRENT, &mut count).await;
 
         load.senders_stop().await;

@@ -1,5 +1,4 @@
-//! An open transaction, in a data directory that an earlier version uses in between. That version may have no
-//! transactions.
+//! An open transaction, in a data directory that the previous release uses in between.
 
 use harness::Broker;
 use harness::client::{begin_transaction, connect, create_topic, fetch_partition, fetch_request};
@@ -18,7 +17,7 @@ async fn ends(broker: &Broker) -> (i64, i64) {
 }
 
 #[tokio::test]
-async fn open_transaction_is_not_read_after_a_version_without_transactions_ran() {
+async fn open_transaction_is_not_read_after_the_previous_release_ran() {
     let mut broker = upgraded_broker();
     create_topic(&broker.bootstrap(), TOPIC, 1, &[]).await;
     begin_transaction(&mut broker.peer().await, TOPIC, "open", 900_000).await;

@@ -44,11 +44,11 @@ impl LastRun {
         Self { accepted: convert(self.accepted), jumped_to: convert(self.jumped_to) }
     }
 
-    /// Version 0.5.0 writes only the first number. If it finds both, it uses the time of their file.
     pub fn encode(self) -> Vec<u8> {
         [self.accepted, self.jumped_to].map(Millis::to_be_bytes).concat()
     }
 
+    /// Reads what [`Self::encode`] has written. A file of release 0.5.0 has only the first number.
     pub fn decode(bytes: &[u8]) -> Option<Self> {
         let mut times = bytes.as_chunks().0.iter().copied().map(Millis::from_be_bytes);
         let accepted = times.next()?;

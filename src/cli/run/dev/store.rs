@@ -3,7 +3,7 @@
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_config as config;
-pub use ketcd_log::format::file_names::DEV_BUCKET as FOLDER;
+use ketcd_log::format::file_names::DEV_BUCKET as FOLDER;
 use percent_encoding::{AsciiSet, CONTROLS, utf8_percent_encode};
 
 use super::DevArgs;

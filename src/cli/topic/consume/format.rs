@@ -1,6 +1,6 @@
 //! The option that chooses the format of records.
 
-pub use ketcd_records::format::{Header, Pattern, RecordView, Text};
+use ketcd_records::format::{Header, Pattern, RecordView, Text};
 
 /// The formats of records.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, clap::ValueEnum)]

@@ -14,7 +14,7 @@ use ketcd_admin::client::offsets::Isolation;
 use ketcd_admin::client::start::Start;
 use ketcd_base::types::Clock;
 use ketcd_records::printer::{Decoding, Printer};
-pub use ketcd_records::reading;
+use ketcd_records::reading;
 use ketcd_records::reading::TopicReader;
 
 use self::decoding::DecodeArgs;

@@ -27,7 +27,6 @@ impl From<&GroupConfig> for RuntimeOptions {
                 title: "offsets topic",
                 partitions: config.offsets_topic_num_partitions,
                 replication_factor: config.offsets_topic_replication_factor,
-                feature: None,
                 configs,
             },
             codec: Codec::from_id(config.offsets_topic_compression_codec).unwrap_or(Codec::None),

@@ -90,7 +90,7 @@ message! {
         /// Id of the topic; the zero id if not known: then it counts for each topic of that name.
         pub topic_id: TopicId [4+, tag 0],
         /// When it expires, if the client set a retention time; -1 if not. Only ketcd has the tag. Apache
-        /// Kafka and earlier versions of ketcd skip it, so there the offset expires by
+        /// Kafka skips it, so there the offset expires by
         /// `offsets.retention.minutes`, like an offset without a retention time.
         pub expire_timestamp: Millis [1, 4+, tag 10000] = -1,
     }

@@ -28,7 +28,6 @@ pub fn options() -> RuntimeOptions {
         title: "counters topic",
         partitions: 1,
         replication_factor: 1,
-        feature: None,
         configs: Vec::new(),
     };
     let commit_timeout = TIMEOUT * 2;

@@ -78,7 +78,7 @@ pub struct ClusterValue {
     /// The cluster's id in Kafka's base64 form.
     pub cluster_id: String,
     /// The finalized level of [`KETCD_VERSION`](crate::features::KETCD_VERSION). A broker registers only if
-    /// it supports this level. Versions without features check it too.
+    /// it supports this level.
     pub layout: u32,
     /// Finalized levels of other features, without those that a cluster without this field has
     /// ([`level_before`](crate::features::Feature::level_before)).
@@ -136,7 +136,7 @@ pub struct BrokerImage {
     pub endpoints: Vec<Endpoint>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub rack: Option<String>,
-    /// The machine that it runs on (`broker.node`). Earlier versions of ketcd do not write this field.
+    /// The machine that it runs on (`broker.node`).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub node: Option<String>,
     /// Directory ids of its `log.dirs`.
@@ -149,7 +149,7 @@ pub struct BrokerImage {
     pub cordoned_directories: Vec<Uuid>,
     /// Version of ketcd.
     pub version: String,
-    /// Levels of the features that the broker supports. Earlier versions of ketcd do not write this field.
+    /// Levels of the features that the broker supports.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub features: BTreeMap<String, Levels>,
     /// The broker transfers its leaderships to other brokers and accepts no new ones.
@@ -158,15 +158,14 @@ pub struct BrokerImage {
     /// The broker is shutting down: it leaves every ISR and joins none (KIP-841).
     #[serde(default)]
     pub stopping: bool,
-    /// The broker was asked to stop, and serves until others can go on without it. Earlier versions of ketcd
-    /// do not write this field.
+    /// The broker was asked to stop, and serves until others can go on without it.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub waits_to_stop: bool,
-    /// It recovers logs after an unclean stop, so hand-overs to it wait if they can. Earlier versions of
-    /// ketcd ignore this field.
+    /// It recovers logs after an unclean stop, so hand-overs to it wait if they can.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovers_logs: bool,
-    /// It follows [`super::Key::stays_when_empty`]. Earlier versions of ketcd delete such keys.
+    /// It follows [`super::Key::stays_when_empty`]. Brokers of 0.7.0 look for deleted keys only while every
+    /// registration says so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub keeps_empty_keys: bool,
 }
@@ -308,8 +307,7 @@ pub struct TopicValue {
     /// Set while the topic is a mirror.
     #[serde(default, skip_serializing_if = "Option::is_none", deserialize_with = "read_mark")]
     pub mirror: Option<Arc<MirrorMark>>,
-    /// The topic was a mirror, and has been promoted. Earlier versions drop this field, which only changes
-    /// what `ketcd mirror` says about the topic.
+    /// The topic was a mirror, and has been promoted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub was_mirror: bool,
 }
@@ -329,8 +327,7 @@ pub struct UndeleteInfo {
     pub configs: BTreeMap<String, String>,
     /// The highest leader epoch of its partitions. Clients ignore lower ones.
     pub leader_epoch: LeaderEpoch,
-    /// Brokers that have renamed their logs to strays. A broker of an earlier version deletes them instead,
-    /// and is never listed.
+    /// Brokers that have renamed their logs to strays.
     pub kept_by: Vec<BrokerId>,
     /// The ISRs of its partitions, each one once. Empty if they are unknown: there were too many, or an
     /// earlier version wrote this value.
@@ -413,8 +410,7 @@ pub struct PartitionImage {
 /// gets no write for those.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct TierOffsets {
-    /// The generation of the topic's tier that these offsets belong to. Earlier versions keep these offsets
-    /// when they change `manifest_in`.
+    /// The generation of the topic's tier that these offsets belong to.
     pub generation: u32,
     /// The newest manifest ends here or later.
     pub copied_end: Offset,
@@ -426,8 +422,8 @@ pub struct TierOffsets {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct OriginalAssignment {
     pub substitutes: BTreeSet<Substitute>,
-    /// The old and new replicas of the controller's last move. Earlier versions keep this value when a client
-    /// requests an assignment; that is detected because the partition's replicas then differ from these.
+    /// The old and new replicas of the controller's last move. The substitutes count only while the partition
+    /// has these replicas, because a stored value may have outlasted a client's reassignment.
     pub replicas: Vec<BrokerId>,
 }
 

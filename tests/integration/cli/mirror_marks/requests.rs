@@ -32,7 +32,7 @@ fn mark_is_reported_only_by_name_and_is_no_setting() {
     assert_eq!(mark_of(&broker, "plain"), None);
     let described = run(&broker, "topic describe copy --all-configs -o json").json();
     assert_eq!(described[0]["configs"].get(MARK_SETTING), None);
-    assert!(!stored(&broker, "plain").to_string().contains("mirror"), "earlier versions see nothing new");
+    assert!(!stored(&broker, "plain").to_string().contains("mirror"));
 }
 
 #[test]
@@ -229,7 +229,6 @@ fn changes_through_several_brokers_are_all_kept_and_health_reports_them_once() {
 fn mirrors_need_their_feature_level_and_keep_it_from_being_lowered() {
     let broker = Broker::start_ephemeral(&["--set", "delete.undo.ms=3600000"]);
     run(&broker, "cluster features mirror.version=0").ok();
-    assert!(!meta(&broker, &["get", "cluster"]).ok().contains("mirror"), "earlier versions can start");
     let (code, why) = try_create(&broker, "copy", &[(MARK_SETTING, MARK)]);
     assert!(
         code == ErrorCode::InvalidConfig && why.contains("ketcd cluster features mirror.version=1"),
@@ -238,7 +237,7 @@ fn mirrors_need_their_feature_level_and_keep_it_from_being_lowered() {
 
     run(&broker, "cluster features mirror.version=1").ok();
     create_mirror(&broker, "copy");
-    for lower in ["mirror.version=0", "mirror.version=0 --unsafe", "ketcd.version=1"] {
+    for lower in ["mirror.version=0", "mirror.version=0 --unsafe"] {
         assert_fails(run(&broker, &format!("cluster features {lower}")), "Topic copy is a mirror");
     }
 
