@@ -6,6 +6,7 @@ use std::path::Path;
 
 use ketcd_client::ClientError;
 use ketcd_client::admin::{self, AdminError};
+use ketcd_client::reports::ReportError;
 use ketcd_protocol::error::ErrorCode;
 
 /// The result of an operation, or the error to show.
@@ -38,6 +39,8 @@ pub struct Error {
     pub kind: ErrorKind,
     /// What is wrong, in one sentence.
     pub cause: String,
+    /// The error code of the response that has caused it, if Kafka knows that code.
+    pub code: Option<ErrorCode>,
     /// Lines below the cause.
     pub details: Vec<String>,
     /// Where it happened: an address, a file, an option.
@@ -53,6 +56,7 @@ impl Error {
         Self {
             kind,
             cause: cause.into(),
+            code: None,
             details: Vec::new(),
             place: None,
             remedies: Vec::new(),
@@ -85,6 +89,11 @@ impl Error {
         Self { is_reported: true, ..Self::new(kind, "") }
     }
 
+    /// Whether a broker has answered with this error code.
+    pub fn is(&self, code: ErrorCode) -> bool {
+        self.code == Some(code)
+    }
+
     /// Sets the place.
     pub fn at(mut self, place: impl ToString) -> Self {
         self.place = Some(place.to_string());
@@ -106,6 +115,7 @@ impl Error {
         let may_pass = error.is_some_and(ErrorCode::retriable) && !is_missing;
         let kind = if may_pass { ErrorKind::Temporary } else { ErrorKind::Failed };
         let mut built = Self::new(kind, format!("{what}: {}", admin::reason(code, message)));
+        built.code = error;
         built.remedies.extend(error.and_then(remedy_of).map(str::to_owned));
         built
     }
@@ -268,6 +278,18 @@ impl From<AdminError> for Error {
             AdminError::Refused { what, code, message, by } => {
                 Self::from_code(what, code, message.as_deref()).at(by)
             }
+        }
+    }
+}
+
+impl From<ReportError> for Error {
+    fn from(error: ReportError) -> Self {
+        match error {
+            ReportError::Failed(error) => error.into(),
+            ReportError::NotSupported(_) => {
+                Self::failure(error.to_string()).help("this needs a broker of ketcd")
+            }
+            ReportError::Unreadable(..) => Self::failure(error.to_string()),
         }
     }
 }

@@ -1,7 +1,7 @@
 //! The state of a partition and why it changed last, as a broker tells it.
 
-use ketcd_client::admin::configs::{self, Resource};
-use ketcd_client::reports::{PartitionReport, WHY};
+use ketcd_client::admin::configs::Resource;
+use ketcd_client::reports::{PartitionReport, ReportError, WHY};
 
 use super::prelude::*;
 
@@ -11,14 +11,10 @@ pub async fn from_broker(cluster: &mut Cluster, name: &str, index: usize) -> Out
     if index >= partitions {
         return Err(no_such_partition(name, partitions));
     }
-    let key = WHY.name_for(index);
-    let values =
-        configs::describe_one(&mut cluster.first, &Resource::Topic(name.to_owned()), Some(&[&key])).await?;
-    let report = values.into_iter().find(|one| one.key == key).and_then(|one| WHY.decode(&one.value?).ok());
-    report.ok_or_else(|| {
-        Error::failure("this broker does not say why a partition has changed")
-            .at(cluster.address())
-            .help(format!("for Apache Kafka: ketcd topic describe {name}"))
+    let report = cluster.first.report(&Resource::Topic(name.to_owned()), &WHY, &index).await;
+    ReportError::if_supported(report)?.ok_or_else(|| {
+        let error = Error::failure("this broker does not say why a partition has changed");
+        error.at(cluster.address()).help(format!("for Apache Kafka: ketcd topic describe {name}"))
     })
 }
 

@@ -11,14 +11,14 @@ use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
 use ketcd_protocol::error::ErrorCode;
 
-use super::admin::configs::{Resource, describe_one};
-use super::admin::{AdminError, topic_name};
+use super::admin::configs::Resource;
+use super::admin::topic_name;
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use super::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use super::messages::{
     ApiVersionsRequest, BrokerId, ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest,
 };
-use super::reports::{LINK, LinkProbe, LinkReport};
+use super::reports::{LINK, LinkProbe, LinkReport, ReportError};
 use super::{BrokerConn, ClientError};
 
 /// Instead of a timestamp: the log start offset (`ListOffsetsRequest.EARLIEST_TIMESTAMP`).
@@ -81,12 +81,6 @@ impl BrokerConn {
         self.request(&ApiVersionsRequest::default(), 0, limit).await.map(drop)
     }
 
-    /// The value of a key in the configuration of this broker; `None` if the key does not exist.
-    pub async fn broker_config_entry(&mut self, id: i32, name: &str) -> Result<Option<String>, AdminError> {
-        let entries = describe_one(self, &Resource::Broker(id), Some(&[name])).await?;
-        Ok(entries.into_iter().find(|entry| entry.key == name).and_then(|entry| entry.value))
-    }
-
     /// Tests the link to this broker, which has the id `id`. A refusal has no report, but shows that the link
     /// works.
     pub async fn probe_link(
@@ -94,11 +88,7 @@ impl BrokerConn {
         id: i32,
         probe: &LinkProbe,
     ) -> Result<Option<LinkReport>, ClientError> {
-        match self.broker_config_entry(id, &LINK.name_for(serde_json::json!(probe))).await {
-            Ok(report) => Ok(report.and_then(|json| LINK.decode(&json).ok())),
-            Err(AdminError::Refused { .. }) => Ok(None),
-            Err(AdminError::BrokerConn(error)) => Err(error),
-        }
+        Ok(ReportError::unless_unanswered(self.report(&Resource::Broker(id), &LINK, probe).await)?.ok())
     }
 
     /// The leaders of all partitions.

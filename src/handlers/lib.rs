@@ -96,6 +96,7 @@ mod offset_fetch;
 mod offset_for_leader_epoch;
 mod produce;
 mod reassignments;
+mod reports;
 pub mod sasl_authenticate;
 mod sasl_handshake;
 mod scram_credentials;

@@ -30,7 +30,6 @@ use ketcd_broker::metadata::response_cache::{CachedMetadata, ResponseKey};
 use ketcd_broker::requests::elements::{Deadline, each};
 use ketcd_metadata::image::{BrokerImage, ClusterImage, TopicImage};
 use ketcd_metadata::restore::held;
-use ketcd_migration::kraft_records;
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
@@ -178,7 +177,7 @@ impl Query<'_> {
     fn missing_topics(&self) -> BTreeSet<String> {
         let named = self.request.topics.iter().flatten().filter_map(|topic| topic.name.as_ref());
         let is_missing = |name: &&str| {
-            let is_valid = TopicName::new(name).is_ok() && *name != kraft_records::TOPIC;
+            let is_valid = TopicName::new(name).is_ok() && *name != TopicName::KRAFT_METADATA;
             self.creates(name) && is_valid && self.check(name).is_ok()
         };
         let missing: BTreeSet<&str> = named.map(|name| name.as_str()).filter(is_missing).collect();

@@ -11,9 +11,6 @@ use ketcd_protocol::codec::reader::{DecodeError, Reader};
 use ketcd_protocol::codec::writer::Writer;
 use uuid::Uuid;
 
-/// The topic of that log.
-pub const TOPIC: &str = "__cluster_metadata";
-
 /// The version of the frame around each record.
 const FRAME_VERSION: u32 = 1;
 

@@ -13,8 +13,6 @@ use uuid::Uuid;
 
 /// The broker epoch of adopted replicas: older than every registration.
 const EPOCH: BrokerEpoch = BrokerEpoch(1);
-/// [`PartitionImage::why`] of a partition that only dead brokers had.
-const WITHOUT_LOGS: &str = "adopted without its logs";
 
 /// The log of a partition on one broker.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -61,15 +59,9 @@ impl Adopted {
         self.leader_epoch = self.leader_epoch.max(before.leader_epoch.get().saturating_add(1));
         self.assignment.push(vec![broker]);
 
-        let why = WITHOUT_LOGS.to_owned();
+        let why = PartitionImage::ADOPTED_WITHOUT_LOGS.to_owned();
         self.states.push((index, PartitionImage { why, ..state(&[broker], &[broker], true) }));
     }
-}
-
-/// Whether an adoption has lost all logs of this partition, and no broker has led it since. Its only replica
-/// must then continue after the offsets that groups have committed, or they would skip its new records.
-pub fn has_lost_its_logs(state: &PartitionImage) -> bool {
-    state.why == WITHOUT_LOGS
 }
 
 /// The brokers of a cluster that is adopted.
@@ -430,7 +422,7 @@ mod tests {
     fn partition_begins_empty_only_if_its_broker_is_known_to_be_dead() {
         let (image, named) = adopted_without(&[2]);
         let empty = image.topic("t").unwrap().partition(1).unwrap();
-        assert!(empty.replicas == [BrokerId(1)] && has_lost_its_logs(empty), "{empty:?}");
+        assert!(empty.replicas == [BrokerId(1)] && empty.was_adopted_without_logs(), "{empty:?}");
         assert_eq!(named, ["broker 2", "t-1"]);
 
         let (image, named) = adopted_without(&[]);

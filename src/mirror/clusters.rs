@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ketcd_admin::client::incomplete::{Gaps, may_pass};
+use ketcd_admin::client::incomplete::Gaps;
 use ketcd_admin::client::{CLIENT_ID, address_of};
 use ketcd_admin::prelude::*;
 use ketcd_base::types::TopicId;
@@ -79,7 +79,12 @@ impl Clusters {
 /// Makes an error say that it comes from the source. The usual advice names options and commands for the
 /// target, so it is left out.
 pub fn at_source(error: Error) -> Error {
-    let is_denied = !may_pass(&error) && error.cause.contains("AUTHORIZATION_FAILED");
+    let denials = [
+        ErrorCode::TopicAuthorizationFailed,
+        ErrorCode::GroupAuthorizationFailed,
+        ErrorCode::ClusterAuthorizationFailed,
+    ];
+    let is_denied = denials.into_iter().any(|code| error.is(code));
     let named = Error { cause: format!("the source: {}", error.cause), remedies: Vec::new(), ..error };
     if !is_denied {
         return named;

@@ -3,15 +3,11 @@
 use ketcd_client::BrokerConn;
 use ketcd_client::admin::configs::{self, ConfigValue, Resource};
 use ketcd_client::admin::replicas::MIN_IN_SYNC;
-use ketcd_client::reports::Report;
+use ketcd_client::reports::{Argument, Report};
 use ketcd_config::ConfigSource;
 use serde::de::DeserializeOwned;
 
 use crate::prelude::*;
-
-/// How Apache Kafka refuses to change another broker. The error code does not tell, because it is also that
-/// of an invalid value.
-const WRONG_BROKER: &str = "Unexpected broker id";
 
 impl Cluster {
     /// The broker to ask about a resource. Only a broker itself knows its configuration.
@@ -62,33 +58,45 @@ impl Cluster {
         // seconds.
         let altered = configs::alter(&mut self.first, resource, changes).await;
         match (altered, not_reached) {
-            (Err(refusal), Some(why)) if refusal.to_string().contains(WRONG_BROKER) => Err(why),
+            // Apache Kafka refuses to change another broker with the same code as an invalid value.
+            (Err(refusal), Some(why)) if refusal.is(ErrorCode::InvalidRequest) => {
+                Err(Error { details: vec![format!("another broker refuses the change: {refusal}")], ..why })
+            }
             (altered, _) => Ok(altered?),
         }
     }
 
-    /// A list that a broker of ketcd reports. `what` it lists is for messages.
-    pub async fn listed_by<T: DeserializeOwned>(
+    /// Asks a broker of ketcd for a report about itself.
+    pub async fn report_of<T: DeserializeOwned, A: Argument>(
         &mut self,
         broker: i32,
-        report: &Report<Vec<T>>,
-        what: &str,
-    ) -> Outcome<Vec<T>> {
-        let entry = match self.broker(broker).await?.broker_config_entry(broker, report.name).await {
-            Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
-                return Err(
-                    Error::from(error).help("this needs the DescribeConfigs permission on the cluster")
-                );
+        report: &Report<T, A>,
+        argument: &A,
+    ) -> Outcome<T> {
+        let peer = self.broker(broker).await?;
+        peer.report(&Resource::Broker(broker), report, argument).await.map_err(|error| {
+            let error = Error::from(error).at(peer.address());
+            if error.is(ErrorCode::ClusterAuthorizationFailed) {
+                return error.help("this needs the DescribeConfigs permission on the cluster");
             }
-            entry => entry?,
-        };
-        let entry = entry.ok_or_else(|| {
-            Error::failure(format!("broker {broker} does not list {what}"))
-                .help("this needs a broker of ketcd")
-        })?;
-        report.decode(&entry).map_err(|error| {
-            Error::failure(format!("broker {broker} lists its {what} in an unknown format: {error}"))
+            error
         })
+    }
+
+    /// Asks one broker after the other for a report that all of them give, until one has given it.
+    pub async fn report_of_any<T: DeserializeOwned, A: Argument>(
+        &mut self,
+        report: &Report<T, A>,
+        argument: &A,
+    ) -> Outcome<T> {
+        let mut last = Err(Error::new(ErrorKind::Temporary, "the cluster has no brokers"));
+        for broker in self.brokers().await? {
+            last = self.report_of(broker, report, argument).await;
+            if last.is_ok() {
+                break;
+            }
+        }
+        last
     }
 }
 

@@ -175,11 +175,7 @@ impl Start {
     pub fn log_start(self, listed: Option<Outcome<i64>>) -> Outcome<i64> {
         let codes = [ErrorCode::KafkaStorageError, ErrorCode::LeaderNotAvailable];
         match listed {
-            Some(Err(error))
-                if self != Self::Start && codes.iter().any(|code| error.cause.contains(code.name())) =>
-            {
-                Ok(0)
-            }
+            Some(Err(error)) if self != Self::Start && codes.iter().any(|code| error.is(*code)) => Ok(0),
             listed => listed.unwrap_or(Ok(0)),
         }
     }
@@ -210,7 +206,7 @@ impl Start {
 }
 
 fn is_not_available(error: &Error) -> bool {
-    error.cause.contains(ErrorCode::OffsetNotAvailable.name())
+    error.is(ErrorCode::OffsetNotAvailable)
 }
 
 #[cfg(test)]

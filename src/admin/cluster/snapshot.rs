@@ -3,10 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ketcd_client::BrokerConn;
+use ketcd_client::admin::AdminError;
+use ketcd_client::admin::configs::Resource;
 use ketcd_client::messages::metadata_response::MetadataResponseBroker;
-use ketcd_client::reports::{DeletedTopic, PROBLEMS, ProblemKind, Status, WARNINGS};
+use ketcd_client::reports::{
+    DeletedTopic, PROBLEMS, Problem, ProblemKind, Report, ReportError, Status, WARNINGS,
+};
 use ketcd_security::authorizer::ResourceType;
 use serde::Deserialize;
+use serde::de::IgnoredAny;
 
 use super::traffic::status_of;
 use crate::prelude::*;
@@ -175,7 +181,7 @@ async fn metadata_with_controller(cluster: &mut Cluster) -> Outcome<MetadataResp
 /// id.
 pub(super) async fn is_at_last_address(cluster: &mut Cluster, id: i32) -> bool {
     let Ok(peer) = cluster.broker(id).await else { return false };
-    matches!(peer.broker_config_entry(id, PROBLEMS.name).await, Ok(Some(_)))
+    peer.report(&Resource::Broker(id), &PROBLEMS.read_as::<IgnoredAny>(), &()).await.is_ok()
 }
 
 /// Adds what one broker reports about itself.
@@ -186,7 +192,7 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
         seen.disks.insert(id, response.results.iter().map(Disk::of).collect());
     }
     if peer.serves::<DescribeConfigsRequest>() {
-        let problems = match peer.broker_config_entry(id, PROBLEMS.name).await {
+        let problems = match read_problems(peer, id, &PROBLEMS).await {
             Err(error) if error.is(ErrorCode::ClusterAuthorizationFailed) => {
                 let text =
                     "not checked for problems: this needs the DescribeConfigs permission on the cluster";
@@ -196,23 +202,28 @@ async fn query_broker(cluster: &mut Cluster, id: i32, seen: &mut ClusterSnapshot
             }
             problems => problems?,
         };
-        let warnings = peer.broker_config_entry(id, WARNINGS.name).await?;
-        // Apache Kafka has no such entries.
-        for (listed, all) in [(problems, &mut seen.problems), (warnings, &mut seen.warnings)] {
-            let listed = listed.map(|value| read_problems(&value)).unwrap_or_default();
-            all.extend(listed.into_iter().map(|problem| BrokerProblem { broker: id, ..problem }));
-        }
+        seen.problems.extend(problems);
+        seen.warnings.extend(read_problems(peer, id, &WARNINGS).await?);
         seen.statuses.extend(status_of(cluster, id).await?.map(|status| (id, status)));
     }
     Ok(())
 }
 
-/// Parses a list of problems or warnings. An unknown format becomes one with the raw value as text, so that
-/// it is not hidden.
-fn read_problems(value: &str) -> Vec<BrokerProblem> {
-    serde_json::from_str(value).unwrap_or_else(|_| {
-        vec![BrokerProblem { broker: 0, kind: "unknown".to_owned(), count: 1, text: value.to_owned() }]
-    })
+/// Asks a broker for its problems or its warnings. Apache Kafka has none. A report in an unknown format
+/// becomes a problem itself, so that it is not hidden.
+async fn read_problems(
+    peer: &mut BrokerConn,
+    broker: i32,
+    report: &Report<Vec<Problem>>,
+) -> Result<Vec<BrokerProblem>, AdminError> {
+    match peer.report(&Resource::Broker(broker), &report.read_as::<Vec<BrokerProblem>>(), &()).await {
+        Ok(listed) => Ok(listed.into_iter().map(|problem| BrokerProblem { broker, ..problem }).collect()),
+        Err(ReportError::Failed(error)) => Err(error),
+        Err(ReportError::NotSupported(_)) => Ok(Vec::new()),
+        Err(error @ ReportError::Unreadable(..)) => {
+            Ok(vec![BrokerProblem { broker, kind: "unknown".to_owned(), count: 1, text: error.to_string() }])
+        }
+    }
 }
 
 /// Empty if the broker's version of the API does not list fenced brokers.

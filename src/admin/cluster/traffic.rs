@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_client::reports::{STATUS, Sample, Status};
+use ketcd_client::admin::configs::Resource;
+use ketcd_client::reports::{ReportError, STATUS, Sample, Status};
 
 use crate::prelude::*;
 
@@ -29,8 +30,8 @@ pub async fn traffic(cluster: &mut Cluster) -> Outcome<Vec<Sample>> {
 
 /// `None` if the broker does not report it.
 pub async fn status_of(cluster: &mut Cluster, id: i32) -> Outcome<Option<Status>> {
-    let entry = cluster.broker(id).await?.broker_config_entry(id, STATUS.name).await?;
-    Ok(entry.and_then(|entry| STATUS.decode(&entry).ok()))
+    let status = cluster.broker(id).await?.report(&Resource::Broker(id), &STATUS, &()).await;
+    Ok(ReportError::if_supported(status)?)
 }
 
 fn sum(histories: &[Vec<Sample>]) -> Vec<Sample> {

@@ -7,14 +7,7 @@ use crate::prelude::*;
 
 /// The topics that can be undeleted.
 pub async fn deleted(cluster: &mut Cluster) -> Outcome<Vec<DeletedTopic>> {
-    let mut listed = Err(Error::new(ErrorKind::Temporary, "the cluster has no brokers"));
-    for broker in cluster.brokers().await? {
-        listed = cluster.listed_by(broker, &DELETED_TOPICS, "deleted topics").await;
-        if listed.is_ok() {
-            break;
-        }
-    }
-    listed
+    cluster.report_of_any(&DELETED_TOPICS, &()).await
 }
 
 /// Describes the logs on a broker that are needed to undelete topics completely; `None` if they need none.

@@ -39,6 +39,9 @@ pub enum InvalidTopicName {
 }
 
 impl TopicName {
+    /// The name of the log in which Apache Kafka keeps its metadata. No topic may have it.
+    pub const KRAFT_METADATA: &str = "__cluster_metadata";
+
     /// Checks `name` by Kafka's rule (`Topic.validate`).
     pub fn new(name: &str) -> Result<Self, InvalidTopicName> {
         if name.is_empty() {

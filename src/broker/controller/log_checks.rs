@@ -153,7 +153,6 @@ async fn ask(
         return replicas.report_holes(&question);
     }
 
-    let name = HOLES.name_for(serde_json::json!(question));
-    let report = peers.report_of(broker, &HOLES, &name).await;
+    let report = peers.report_of(broker, &HOLES, &question).await;
     report.inspect_err(|error| debug!(%error, "a reassignment waits for the check of a log")).ok()?
 }

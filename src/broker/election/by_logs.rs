@@ -153,8 +153,7 @@ pub(super) fn add_report(
 async fn ask_for_logs(peers: &Peers, broker: BrokerId, partitions: &[PartitionId]) -> Vec<RestoredLog> {
     let mut logs = Vec::new();
     for partitions in partitions.chunks(PARTITIONS_IN_REQUEST) {
-        let name = LOGS.name_for(serde_json::json!(partitions));
-        match peers.report_of(broker, &LOGS, &name).await {
+        match peers.report_of(broker, &LOGS, &partitions.to_vec()).await {
             Ok(reported) => logs.extend(reported),
             Err(error) => {
                 debug!(%error, "elections wait for the logs of a broker");

@@ -84,7 +84,7 @@ async fn on_brokers(peers: &Peers, brokers: BTreeSet<BrokerId>) -> BTreeMap<Brok
             return Some((broker, own(&peers.cx)));
         }
 
-        let report = peers.report_of(broker, &DAMAGED, DAMAGED.name).await;
+        let report = peers.report_of(broker, &DAMAGED, &()).await;
         Some((broker, report.inspect_err(|error| debug!(%error, "damaged replicas are unknown")).ok()?))
     });
     join_all(reports).await.into_iter().flatten().collect()

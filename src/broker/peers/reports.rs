@@ -5,71 +5,63 @@
 
 use futures_util::future::join_all;
 use ketcd_base::types::BrokerId;
-use ketcd_client::admin::AdminError;
-use ketcd_client::reports::Report;
+use ketcd_client::admin::configs::Resource;
+use ketcd_client::reports::{Argument, Report, ReportError};
 use ketcd_client::{BrokerConn, ClientError};
 use serde::de::DeserializeOwned;
 
 use super::{BrokerRequest, Peers};
 
-/// Why a broker has not given a report.
+/// Why another broker has not given a report.
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum ReportError {
+pub(crate) enum NoReport {
     #[error("broker {0} is not registered")]
     NotRegistered(BrokerId),
     #[error("broker {0} does not respond: {1}")]
     NoResponse(BrokerId, ClientError),
     #[error("broker {0} refuses a question of another broker: {1}")]
-    Refused(BrokerId, AdminError),
-    #[error("broker {0} does not report {1}")]
-    Missing(BrokerId, &'static str),
-    #[error("broker {0} returns an unreadable report: {1}")]
-    Unreadable(BrokerId, serde_json::Error),
+    Refused(BrokerId, ReportError),
 }
 
 impl Peers {
-    /// Reads a report of another broker. `name` is the report's name, with its argument if it has one.
-    pub(crate) async fn report_of<T: DeserializeOwned>(
+    /// Reads a report of another broker.
+    pub(crate) async fn report_of<T: DeserializeOwned + Send, A: Argument>(
         &self,
         broker: BrokerId,
-        report: &Report<T>,
-        name: &str,
-    ) -> Result<T, ReportError> {
-        let entry = match self.ask_broker(broker, &ReadEntry { broker, name }).await {
-            Ok(entry) => entry.map_err(|refusal| ReportError::Refused(broker, refusal))?,
-            Err(Some(error)) => return Err(ReportError::NoResponse(broker, error)),
-            Err(None) => return Err(ReportError::NotRegistered(broker)),
-        };
-        let json = entry.ok_or(ReportError::Missing(broker, report.name))?;
-        report.decode(&json).map_err(|error| ReportError::Unreadable(broker, error))
+        report: &Report<T, A>,
+        argument: &A,
+    ) -> Result<T, NoReport> {
+        match self.ask_broker(broker, &ReadReport { broker, report, argument }).await {
+            Ok(answer) => answer.map_err(|error| NoReport::Refused(broker, error)),
+            Err(Some(error)) => Err(NoReport::NoResponse(broker, error)),
+            Err(None) => Err(NoReport::NotRegistered(broker)),
+        }
     }
 
     /// Reads a report of every other registered broker. It leaves out a broker whose session ends meanwhile.
-    pub(crate) async fn reports_of_others<T: DeserializeOwned>(
+    pub(crate) async fn reports_of_others<T: DeserializeOwned + Send>(
         &self,
         report: &Report<T>,
-    ) -> Vec<(BrokerId, Result<T, ReportError>)> {
-        let read = |id| async move { (id, self.report_of(id, report, report.name).await) };
+    ) -> Vec<(BrokerId, Result<T, NoReport>)> {
+        let read = |id| async move { (id, self.report_of(id, report, &()).await) };
         let mut reports = join_all(self.others().into_iter().map(read)).await;
-        reports.retain(|(_, report)| !matches!(report, Err(ReportError::NotRegistered(_))));
+        reports.retain(|(_, report)| !matches!(report, Err(NoReport::NotRegistered(_))));
         reports
     }
 }
 
-/// Reads an entry of a broker's configuration.
-struct ReadEntry<'a> {
+/// The request for a report about the broker that gets it.
+struct ReadReport<'a, T, A> {
     broker: BrokerId,
-    name: &'a str,
+    report: &'a Report<T, A>,
+    argument: &'a A,
 }
 
-impl BrokerRequest for ReadEntry<'_> {
-    /// A refusal is a response too, after which the connection can be used again.
-    type Response = Result<Option<String>, AdminError>;
+impl<T: DeserializeOwned + Send, A: Argument> BrokerRequest for ReadReport<'_, T, A> {
+    type Response = Result<T, ReportError>;
 
     async fn send(&self, peer: &mut BrokerConn) -> Result<Self::Response, ClientError> {
-        match peer.broker_config_entry(self.broker.get(), self.name).await {
-            Err(AdminError::BrokerConn(error)) => Err(error),
-            response => Ok(response),
-        }
+        let subject = Resource::Broker(self.broker.get());
+        ReportError::unless_unanswered(peer.report(&subject, self.report, self.argument).await)
     }
 }

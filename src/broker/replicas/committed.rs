@@ -18,7 +18,6 @@ use ketcd_coordinator::group::OFFSETS_TOPIC;
 use ketcd_coordinator::group::command::{GroupKind, Name};
 use ketcd_coordinator::runtime::AnyCoordinator as _;
 use ketcd_metadata::image::ClusterImage;
-use ketcd_migration::replicas::has_lost_its_logs;
 use ketcd_replication::{Partition, election};
 
 use super::Replicas;
@@ -73,7 +72,7 @@ impl Replicas {
         let may_have_lost_data = has_reported_loss || self.cx.log_dirs.data_may_be_lost();
 
         for (topic, index, state) in image.partitions() {
-            if !may_have_lost_data && !has_lost_its_logs(state) {
+            if !may_have_lost_data && !state.was_adopted_without_logs() {
                 continue;
             }
 

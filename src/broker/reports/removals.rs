@@ -30,9 +30,8 @@ impl Reports {
     /// because any of them may have been a replica. A broker that does not respond is left out.
     pub async fn removals(&self, partition: &TopicPartition) -> Vec<RemovalReport> {
         let peers = &self.restore.peers;
-        let name = &REMOVALS.name_for(partition);
         let others = peers.others().into_iter().map(|broker| async move {
-            tokio::time::timeout(TIMEOUT, peers.report_of(broker, &REMOVALS, name)).await.ok()?.ok()
+            tokio::time::timeout(TIMEOUT, peers.report_of(broker, &REMOVALS, partition)).await.ok()?.ok()
         });
 
         let mut removals = self.own_removals(partition);

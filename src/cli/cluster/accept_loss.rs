@@ -80,7 +80,7 @@ async fn lost_ranges(cluster: &mut Cluster, topic: Option<&str>) -> Outcome<Vec<
 
     let mut ranges = Vec::new();
     for broker in cluster.brokers().await? {
-        let mut listed = cluster.listed_by(broker, &LOSSES, "lost records").await?;
+        let mut listed = cluster.report_of(broker, &LOSSES, &()).await?;
         listed.retain(|range| topic.is_none_or(|topic| topic == range.topic.as_str()));
         ranges.extend(listed.into_iter().map(|range| RangeOfBroker { broker, range }));
     }

@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use ketcd_admin::topic::deleted::{deleted, logs_to_undelete};
+use ketcd_base::types;
 use ketcd_broker::admin::leaving::{DRAINING, LEAVING};
 use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::{DRAIN_PREVIEW, RebalancePreview};
@@ -91,14 +92,17 @@ pub async fn run(args: DrainArgs) -> Outcome {
             .help("list the brokers: ketcd cluster brokers"));
     }
 
-    let report = DRAIN_PREVIEW.name_for(broker);
     if args.dry_run {
-        let plan = preview::read(&mut cluster, &report).await?;
+        let plan = cluster.report_of_any(&DRAIN_PREVIEW, &types::BrokerId(broker)).await?;
         let moves = preview::moves(&plan.moves, args.common.output.format);
         return preview::print(&plan, args.common.output, copies(&plan) + moves);
     }
     // The drain begins also if no broker can compute its plan now.
-    let plan = if replicas { preview::read(&mut cluster, &report).await.ok() } else { None };
+    let plan = if replicas {
+        cluster.report_of_any(&DRAIN_PREVIEW, &types::BrokerId(broker)).await.ok()
+    } else {
+        None
+    };
 
     let keys: &[&str] = match (args.undo, replicas) {
         (true, _) => &[DRAINING, LEAVING],
@@ -169,7 +173,9 @@ fn copies(plan: &RebalancePreview) -> Screen {
 
 /// Fails if nothing moves any more, because no disk has room for the remaining replicas.
 async fn check_room(cluster: &mut Cluster, broker: i32) -> Outcome {
-    let Ok(plan) = preview::poll(cluster, &DRAIN_PREVIEW.name_for(broker)).await else { return Ok(()) };
+    let Ok(plan) = preview::poll(cluster, &DRAIN_PREVIEW, &types::BrokerId(broker)).await else {
+        return Ok(());
+    };
     let Some(first) = plan.left_out.first() else { return Ok(()) };
     if plan.moving > 0 || plan.partitions > 0 || !plan.unmeasured.is_empty() {
         return Ok(());

@@ -3,47 +3,30 @@
 use std::time::Duration;
 
 use ketcd_base::types::Clock;
-use ketcd_client::reports::{PlannedMove, REBALANCE_PREVIEW, RebalancePreview};
+use ketcd_client::reports::{Argument, PlannedMove, RebalancePreview, Report};
 
 use crate::prelude::*;
 
 pub(super) const MAKE_ROOM: &str = "add a broker or disk space in their rack, put the fullest of several \
     directories into cordoned.log.dirs, or raise replica.replacement.disk.percent";
 
-/// The planned moves, as reported by any broker.
-pub(super) async fn read(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
-    let mut last = Error::failure("no broker is in the cluster");
-    // A broker reports only its own configuration, and one may be down.
-    for id in cluster.brokers().await? {
-        match read_from(cluster, id, report).await {
-            Ok(preview) => return Ok(preview),
-            Err(error) => last = error,
-        }
-    }
-    Err(last)
-}
-
 /// Reads the planned moves for a command that waits, and pauses if replicas are still moving. A preview
 /// visits all logs of all brokers, so a slow preview is followed by a longer pause.
-pub(super) async fn poll(cluster: &mut Cluster, report: &str) -> Outcome<RebalancePreview> {
+pub(super) async fn poll<A: Argument>(
+    cluster: &mut Cluster,
+    report: &Report<RebalancePreview, A>,
+    argument: &A,
+) -> Outcome<RebalancePreview> {
     const PAUSE_FACTOR: u32 = 10;
     const PAUSE_MAX: Duration = Duration::from_secs(10);
 
     let begun = Clock::system().elapsed();
-    let preview = read(cluster, report).await?;
+    let preview = cluster.report_of_any(report, argument).await?;
     if preview.moving > 0 {
         let took = Clock::system().elapsed() - begun;
         tokio::time::sleep(PAUSE_MAX.min(took * PAUSE_FACTOR)).await;
     }
     Ok(preview)
-}
-
-async fn read_from(cluster: &mut Cluster, id: i32, report: &str) -> Outcome<RebalancePreview> {
-    let value = cluster.broker(id).await?.broker_config_entry(id, report).await?;
-    let preview = value.and_then(|value| REBALANCE_PREVIEW.decode(&value).ok());
-    preview.ok_or_else(|| {
-        Error::failure(format!("broker {id} does not report what would move: it runs another version"))
-    })
 }
 
 pub(super) fn moves(moves: &[PlannedMove], format: Format) -> Screen {

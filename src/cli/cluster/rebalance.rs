@@ -42,7 +42,7 @@ pub struct RebalanceArgs {
 /// Runs the command.
 pub async fn run(args: RebalanceArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
-    let before = preview::read(&mut cluster, REBALANCE_PREVIEW.name).await?;
+    let before = cluster.report_of_any(&REBALANCE_PREVIEW, &()).await?;
     if !args.dry_run {
         cluster.alter_configs(&Resource::AllBrokers, [(REBALANCE, Some("true"))]).await?;
     }
@@ -56,7 +56,7 @@ pub async fn run(args: RebalanceArgs) -> Outcome {
     };
     let mut progress = Progress::default();
     let done = retry(limit, async || {
-        let now = preview::poll(&mut cluster, REBALANCE_PREVIEW.name).await?;
+        let now = preview::poll(&mut cluster, &REBALANCE_PREVIEW, &()).await?;
         if !now.asked {
             return Ok(now);
         }

@@ -66,7 +66,7 @@ async fn create(cluster: &mut Cluster, name: &str, brokers: usize) -> Outcome<Me
     // Its records have no keys, and the cluster's default may be compaction.
     let policy = [("cleanup.policy".to_owned(), "delete".to_owned())];
     setup::ensure(cluster, new_topic(name, partitions, -1, &policy)).await.map_err(|error| {
-        let is_factor = error.cause.contains(ErrorCode::InvalidReplicationFactor.name());
+        let is_factor = error.is(ErrorCode::InvalidReplicationFactor);
         let error = error.help("to test with an existing topic instead, add --topic NAME");
         with_key(error, is_factor.then_some(REPLICATION_FACTOR))
     })

@@ -6,6 +6,7 @@ use std::path::PathBuf;
 use ketcd_admin::topic::deleted;
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_base::types::random;
+use ketcd_client::admin::configs::{Resource, describe_one};
 use ketcd_config::problem::Severity;
 use ketcd_config::{self as config, ConfigErrors, Mode, StoreConfig};
 use ketcd_tier::connect::lifecycle::Lifecycle;
@@ -53,7 +54,8 @@ impl StoreArgs {
 pub async fn folder_of(cluster: &mut Cluster) -> Option<String> {
     let id = cluster.metadata.brokers.first()?.node_id.0;
     let peer = cluster.broker(id).await.ok()?;
-    let url = peer.broker_config_entry(id, URL).await.ok()?.filter(|url| !url.is_empty())?;
+    let values = describe_one(peer, &Resource::Broker(id), Some(&[URL])).await.ok()?;
+    let url = values.into_iter().find_map(|entry| entry.value).filter(|url| !url.is_empty())?;
     let is_near =
         url.starts_with("file://") && peer.remote().is_some_and(|address| address.ip().is_loopback());
     if is_near

@@ -118,7 +118,7 @@ async fn find(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
 pub(super) async fn all(cluster: &mut Cluster) -> Outcome<Vec<StrayOfBroker>> {
     let mut strays = Vec::new();
     for broker in cluster.brokers().await? {
-        let logs = cluster.listed_by(broker, &STRAYS, "stray logs").await?;
+        let logs = cluster.report_of(broker, &STRAYS, &()).await?;
         strays.extend(logs.into_iter().map(|log| StrayOfBroker { broker, log }));
     }
     Ok(strays)

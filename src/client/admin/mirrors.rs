@@ -19,7 +19,7 @@ use super::configs::{self, Resource};
 use super::{AdminError, text};
 use crate::messages::IncrementalAlterConfigsRequest;
 use crate::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::reports::{MIRROR, PROMOTED};
+use crate::reports::{MIRROR, PROMOTED, ReportError};
 use crate::{BrokerConn, ClientError};
 
 /// The setting of a new topic whose value is its [`MirrorMark`] in JSON. It is not stored as a setting.
@@ -50,19 +50,12 @@ pub async fn marks(
     let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
     let described = configs::describe_each(peer, &resources, Some(&[MIRROR.name])).await?;
 
-    let decode = |values: Vec<configs::ConfigValue>| {
-        let entry = values.into_iter().find(|value| value.key == MIRROR.name);
-        let Some(json) = entry.and_then(|entry| entry.value) else { return Ok(None) };
-        MIRROR.decode(&json).map_err(|error| {
-            let reason = format!("the mark of a mirror has an unknown format: {error}");
-            ClientError::Undecodable {
-                address: peer.address().into(),
-                api: "DescribeConfigs",
-                version: 0,
-                reason,
-            }
-            .into()
-        })
+    let decode = |entries: Vec<_>| {
+        let mark = ReportError::if_supported(MIRROR.read_from(&entries)).map_err(|error| {
+            let (address, reason) = (peer.address().into(), error.to_string());
+            ClientError::Undecodable { address, api: "DescribeConfigs", version: 0, reason }
+        });
+        Ok(mark?.flatten())
     };
     Ok(described.into_iter().map(|(topic, values)| (topic, values.and_then(decode))).collect())
 }
@@ -75,8 +68,8 @@ pub async fn promoted(
     let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
     let described = configs::describe_each(peer, &resources, Some(&[PROMOTED.name])).await?;
 
-    let says_yes = |entry: &configs::ConfigValue| entry.value.as_deref() == Some(&PROMOTED.encode(&true));
-    let found = described.into_iter().filter(|(_, entries)| entries.iter().flatten().any(says_yes));
+    let says_yes = |entries: &Vec<_>| PROMOTED.read_from(entries).is_ok_and(|is_promoted| is_promoted);
+    let found = described.into_iter().filter(|(_, entries)| entries.as_ref().is_ok_and(says_yes));
     Ok(found.map(|(topic, _)| topic).collect())
 }
 

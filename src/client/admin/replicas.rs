@@ -6,12 +6,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use ketcd_base::types::Location;
 use serde::de::DeserializeOwned;
 
-use super::configs::{self, Resource};
+use super::configs::Resource;
 use super::{AdminError, topic_name};
 use crate::BrokerConn;
 use crate::messages::metadata_request::MetadataRequestTopic;
 use crate::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
-use crate::reports::{DAMAGED, NODES, OFFLINE_BROKERS, Report};
+use crate::reports::{DAMAGED, NODES, OFFLINE_BROKERS, Report, ReportError};
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 
@@ -97,17 +97,8 @@ impl Unhealthy {
             unhealthy.out_of_sync.extend(behind.map(|id| (partition.partition_index, id.0)));
         }
 
-        let entries = match configs::describe_one(
-            peer,
-            &Resource::Topic(topic.to_owned()),
-            Some(&[DAMAGED.name]),
-        )
-        .await
-        {
-            Err(AdminError::Refused { .. }) => Vec::new(),
-            entries => entries?,
-        };
-        let damaged = entries.iter().find_map(|entry| DAMAGED.decode(entry.value.as_deref()?).ok());
+        let report = peer.report(&Resource::Topic(topic.to_owned()), &DAMAGED, &()).await;
+        let damaged = ReportError::unless_unanswered(report)?.ok();
         unhealthy.damaged.extend(damaged.into_iter().flatten().map(|it| (it.partition, it.broker.get())));
         Ok(unhealthy)
     }

@@ -1,7 +1,9 @@
 //! ketcd's reports: information for which Kafka's protocol has no API.
 //!
 //! A report travels as JSON in a read-only entry of DescribeConfigs that is not a setting. Each constant in
-//! this file binds the name of such an entry to the type of its value. There are reports about:
+//! this file binds the name of such an entry to the types of its value and its argument. A client asks with
+//! [`BrokerConn::report`](crate::BrokerConn::report), and `handlers/reports.rs` has the table of the answers.
+//! There are reports about:
 //!
 //! - a broker's problems, warnings, status and links to other brokers;
 //! - a broker's logs: how far they reach, which of them are strays or damaged, and their last removals of
@@ -25,56 +27,21 @@
 //! know, and a broker omits an entry that it does not know. So give each new field a default, and expect that
 //! an entry may be missing. For any other change, add a new entry and keep serving the old entry.
 
+mod channel;
 mod problems;
 mod repairs;
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Display;
-use std::marker::PhantomData;
 use std::ops::Range;
 
 use ketcd_base::types::mirror::MirrorMark;
-use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, RestoreId, TopicId, TopicName};
-use serde::de::DeserializeOwned;
+use ketcd_base::types::{
+    BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, RestoreId, TopicId, TopicName, TopicPartition,
+};
 use serde::{Deserialize, Serialize};
 
+pub use self::channel::{Argument, JsonArgument, Report, ReportError};
 pub use self::problems::{Message, Problem, ProblemKind, Severity};
-
-/// The name of an entry, bound to the type of its value.
-#[derive(Debug)]
-pub struct Report<T> {
-    /// If it ends with a dot, an argument follows.
-    pub name: &'static str,
-    value: PhantomData<fn() -> T>,
-}
-
-impl<T> Report<T> {
-    const fn new(name: &'static str) -> Self {
-        Self { name, value: PhantomData }
-    }
-
-    pub fn name_for(&self, argument: impl Display) -> String {
-        format!("{}{argument}", self.name)
-    }
-
-    /// The reverse of [`Self::name_for`].
-    pub fn argument_in<'a>(&self, name: &'a str) -> Option<&'a str> {
-        name.strip_prefix(self.name)
-    }
-}
-
-impl<T: Serialize> Report<T> {
-    pub fn encode(&self, value: &T) -> String {
-        // Only a map whose keys are neither strings nor numbers has no JSON, and no report has one.
-        serde_json::to_string(value).unwrap_or_default()
-    }
-}
-
-impl<T: DeserializeOwned> Report<T> {
-    pub fn decode(&self, json: &str) -> serde_json::Result<T> {
-        serde_json::from_str(json)
-    }
-}
 
 /// The broker's problems that are failures. A reader must expect kinds that it does not know.
 pub const PROBLEMS: Report<Vec<Problem>> = Report::new("ketcd.problems");
@@ -93,23 +60,22 @@ pub const DELETED_TOPICS: Report<Vec<DeletedTopic>> = Report::new("ketcd.deleted
 /// What a rebalance would move.
 pub const REBALANCE_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.rebalance.plan");
 /// What would move if the broker in the argument left.
-pub const DRAIN_PREVIEW: Report<RebalancePreview> = Report::new("ketcd.drain.plan.");
+pub const DRAIN_PREVIEW: Report<RebalancePreview, BrokerId> = Report::new("ketcd.drain.plan.");
 /// One report of its logs after a restore of etcd, or one `None` while it cannot give it.
 pub const RESTORED_LOGS: Report<Vec<Option<RestoredLogs>>> = Report::new("ketcd.restored.report");
 /// The response to the [`LinkProbe`] in the argument.
-pub const LINK: Report<LinkReport> = Report::new("ketcd.link.");
-/// The logs that can be compared now, among the partitions in the argument. The argument is an array of topic
-/// ids with partition indexes.
-pub const LOGS: Report<Vec<RestoredLog>> = Report::new("ketcd.logs.");
+pub const LINK: Report<LinkReport, LinkProbe> = Report::new("ketcd.link.");
+/// The logs that can be compared now, among the partitions in the argument.
+pub const LOGS: Report<Vec<RestoredLog>, Vec<(TopicId, i32)>> = Report::new("ketcd.logs.");
 /// The response to the [`HolesQuestion`] in the argument; `None` while that log is not open.
-pub const HOLES: Report<Option<ReplicaHoles>> = Report::new("ketcd.holes.");
+pub const HOLES: Report<Option<ReplicaHoles>, HolesQuestion> = Report::new("ketcd.holes.");
 /// The broker's replicas that are known to be damaged. As an entry of a topic, it lists that topic's damaged
 /// replicas on all brokers.
 pub const DAMAGED: Report<Vec<DamagedReplica>> = Report::new("ketcd.damaged");
 /// What an operator can give up on the broker, with [`UNREADABLE_TAG`].
 pub const LOSSES: Report<Vec<LostRange>> = Report::new("ketcd.losses");
-/// The last removals of records from the partition whose name is the argument.
-pub const REMOVALS: Report<Vec<RemovalReport>> = Report::new("ketcd.removals.");
+/// The last removals of records from the partition in the argument.
+pub const REMOVALS: Report<Vec<RemovalReport>, TopicPartition> = Report::new("ketcd.removals.");
 /// The tiers of those partitions of a topic that the broker leads.
 pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
 /// The mark of a topic, or `None` if the topic is no mirror.
@@ -117,7 +83,7 @@ pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
 /// Whether a topic was a mirror, and has been promoted.
 pub const PROMOTED: Report<bool> = Report::new("ketcd.mirror.promoted");
 /// Why a partition of a topic has its leader. The argument is its index.
-pub const WHY: Report<PartitionReport> = Report::new("ketcd.why.");
+pub const WHY: Report<PartitionReport, usize> = Report::new("ketcd.why.");
 
 /// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable
 /// records are deleted. The offset of such a request is [`UNREADABLE_OFFSET`]. In the response, the field has

@@ -10,7 +10,6 @@ pub(super) mod quotas;
 pub mod refused_batches;
 mod relay;
 pub mod reply;
-pub(super) mod reports;
 pub mod service;
 pub(super) mod thread_budget;
 pub(super) mod wire;

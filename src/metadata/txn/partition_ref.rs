@@ -54,6 +54,7 @@ impl<'i> PartitionRef<'i> {
         let topic_revision = image.topics.get(&topic)?.mod_revision;
         let mut value = image.partition_record(topic, partition)?;
         let read = value.value.partition_epoch;
+        value.value.cut_off = None;
         edit(&mut value.value);
 
         // Another program may have written the earlier record.

@@ -60,7 +60,7 @@ async fn abort_all(target: &mut Cluster, name: &str, aborted: &mut Vec<OpenTrans
 
 /// A leader refuses the marker until it has applied the promotion to its log.
 fn temporary_if_still_read_only(error: Error) -> Error {
-    if error.cause.contains(ErrorCode::PolicyViolation.name()) {
+    if error.is(ErrorCode::PolicyViolation) {
         return Error { kind: ErrorKind::Temporary, ..error };
     }
     error

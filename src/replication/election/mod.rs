@@ -28,16 +28,13 @@ use std::time::Duration;
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
+use ketcd_metadata::keys::CutOffLeader;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 
 use super::members;
 pub use super::members::is_leaderless;
 use super::restored::ComparedLogs;
-
-/// The end of the reason that a leader stores in the partition record when it hands over under rule L15. The
-/// successor parses this text, so later versions must not change it.
-const CUT_OFF: &str = " reaches too few replicas";
 
 /// How long an election after a power failure waits for offline replicas that are outside the ISR and the ELR
 /// (rule U1). The candidate lacks at most the records that it had not synced, so the partition should not
@@ -421,15 +418,14 @@ pub fn hand_over_when_cut_off(
         return None;
     }
 
-    let why = format!("broker {}{CUT_OFF}", me.id);
+    // A successor of release 0.7.0 recognises this hand-over by these words.
+    let why = format!("broker {} reaches too few replicas", me.id);
     let leaving = mutated(Mutation::L15LeavesIsr).then_some(me.id);
     let sender = Precondition::BrokerEpochCurrent(me);
-    transfer(at, LeaderTransfer { to, sender, leaving, min_insync_replicas, why: &why })
-}
-
-/// Returns the previous leader, if it wrote `state` with [`hand_over_when_cut_off`].
-pub fn cut_off_predecessor(state: &PartitionImage) -> Option<BrokerId> {
-    state.why.strip_suffix(CUT_OFF)?.strip_prefix("broker ")?.parse().ok().map(BrokerId)
+    let mut change = transfer(at, LeaderTransfer { to, sender, leaving, min_insync_replicas, why: &why })?;
+    let record = &mut change.value.value;
+    record.cut_off = Some(CutOffLeader { id: me.id, next_epoch: record.leader_epoch });
+    Some(change)
 }
 
 /// Computes the change that transfers the leadership to a replica that has all committed records. If that

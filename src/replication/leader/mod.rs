@@ -41,8 +41,8 @@ use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEn
 use self::backlog::Backlog;
 pub use self::links::{HandOver, LeaderHistory};
 use super::links::LinkTable;
+use super::members;
 use super::replica_selector::ReplicaView;
-use super::{election, members};
 
 /// The settings that a leader applies to its partition.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -242,8 +242,8 @@ impl Leader {
             links: None,
             hand_over: None,
             has_unreplicated_writes: false,
-            began_with_hand_over: election::cut_off_predecessor(committed).is_some(),
-            cut_off_predecessor: election::cut_off_predecessor(committed),
+            began_with_hand_over: committed.cut_off_predecessor().is_some(),
+            cut_off_predecessor: committed.cut_off_predecessor(),
         };
 
         leader.update_followers(image, now);

@@ -19,7 +19,6 @@ use ketcd_coordinator::{share, transaction};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use ketcd_metadata::restore::held;
 use ketcd_metadata::{Metadata, MetadataError, NewTopic, tiers};
-use ketcd_migration::kraft_records;
 use ketcd_protocol::error::ErrorCode;
 use tokio::time::Instant;
 
@@ -156,7 +155,7 @@ impl Admin {
     async fn new_topic(&self, spec: &TopicSpec) -> Result<NewTopic, ApiError> {
         let image = self.image_to_place_by().await;
         let name = TopicName::new(&spec.name).map_err(|why| refusals::invalid_name(&spec.name, &why))?;
-        if name.as_str() == kraft_records::TOPIC {
+        if name.as_str() == TopicName::KRAFT_METADATA {
             return Err(ApiError::invalid(format!("Creation of internal topic {name} is prohibited.")));
         }
         if image.topic_names.contains_key(&name) {

@@ -243,10 +243,9 @@ impl Replicas {
             partition: partition.name().partition,
             offsets,
         };
-        let name = HOLES.name_for(serde_json::json!(question));
 
         let _turn = self.log_checks.questions.acquire().await;
-        let report = self.peers.report_of(broker, &HOLES, &name).await;
+        let report = self.peers.report_of(broker, &HOLES, &question).await;
         report.inspect_err(|error| debug!(%error, "a repair waits for the check of a log")).ok()?
     }
 }

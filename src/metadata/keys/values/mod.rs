@@ -398,12 +398,41 @@ pub struct PartitionImage {
     pub manifest_in: Option<u32>,
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub tier_offsets: Option<TierOffsets>,
-    /// Why the record was last changed.
+    /// Set only in the record with which a leader hands over because it reaches too few replicas (rule L15).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub cut_off: Option<CutOffLeader>,
+    /// Why the record was last changed, for people. Only [`Self::was_adopted_without_logs`] reads it.
     #[serde(default)]
     pub why: String,
     /// `mod_revision` of the record; 0 while there is none. Not in its value.
     #[serde(skip)]
     pub partition_epoch: PartitionEpoch,
+}
+
+impl PartitionImage {
+    /// The [`Self::why`] of a partition whose logs were all lost when its cluster was adopted. Stored records
+    /// have no other mark for that, so this text must not change.
+    pub const ADOPTED_WITHOUT_LOGS: &str = "adopted without its logs";
+
+    /// Whether an adoption has lost all logs of this partition, and no broker has led it since. Its only
+    /// replica must then continue after the offsets that groups have committed, or they would skip its new
+    /// records.
+    pub fn was_adopted_without_logs(&self) -> bool {
+        self.why == Self::ADOPTED_WITHOUT_LOGS
+    }
+
+    /// The previous leader, if it has begun this leader epoch by a hand-over under rule L15.
+    pub fn cut_off_predecessor(&self) -> Option<BrokerId> {
+        Some(self.cut_off.filter(|cut_off| cut_off.next_epoch == self.leader_epoch)?.id)
+    }
+}
+
+/// A leader that has handed over because it reached too few replicas.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+pub struct CutOffLeader {
+    pub id: BrokerId,
+    /// The leader epoch of its successor. Release 0.7.0 copies this value into the records of later epochs.
+    pub next_epoch: LeaderEpoch,
 }
 
 /// What shows a new leader that a manifest is outdated (rule R7). Neither offset follows the commits, so etcd

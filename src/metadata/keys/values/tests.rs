@@ -106,6 +106,7 @@ fn values_survive_encoding() {
         reelected_epoch: None,
         manifest_in: Some(0),
         tier_offsets: Some(TierOffsets { copied_end: Offset::ZERO.advance(6), ..TierOffsets::default() }),
+        cut_off: Some(CutOffLeader { id: BrokerId(2), next_epoch: LeaderEpoch(4) }),
         why: "test".into(),
         partition_epoch: PartitionEpoch(0),
     });

@@ -1,0 +1,215 @@
+//! The table of all [reports](ketcd_client::reports) that a broker gives: who may ask for each one, and which
+//! part of the broker answers. DescribeConfigs returns them as read-only entries.
+
+use std::future::ready;
+use std::sync::{Arc, LazyLock};
+
+use futures_util::future::BoxFuture;
+use ketcd_base::types::{BrokerId, TopicPartition};
+use ketcd_broker::admin::assignment::Hosts;
+use ketcd_broker::controller::rebalance_preview;
+use ketcd_broker::election::{by_logs, damaged};
+use ketcd_broker::errors::ApiError;
+use ketcd_broker::reports::why;
+use ketcd_broker::{Broker, links, tiering};
+use ketcd_client::reports::{
+    Argument, DAMAGED, DELETED_TOPICS, DRAIN_PREVIEW, HOLES, LINK, LOGS, LOSSES, MIRROR, NODES,
+    OFFLINE_BROKERS, PROBLEMS, PROMOTED, PartitionReport, REBALANCE_PREVIEW, REMOVALS, RESTORED_LOGS,
+    RebalancePreview, Report, STATUS, STRAYS, TIERS, WARNINGS, WHY,
+};
+use ketcd_metadata::image::{ClusterImage, ConfigEntity, TopicImage};
+use ketcd_protocol::error::ErrorCode;
+use serde::Serialize;
+
+use super::dispatch::access::{Access, Operation};
+use super::dispatch::wire::{RESOURCE_BROKER, RESOURCE_TOPIC, config_entity};
+
+/// Every report.
+pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
+    vec![
+        Question::about_broker(&PROBLEMS, |broker| broker.reports.problems()),
+        Question::about_broker(&WARNINGS, |broker| broker.reports.warnings()),
+        Question::about_broker(&STATUS, |broker| broker.reports.status()),
+        Question::about_broker(&NODES, |broker| broker.reports.nodes()),
+        Question::about_broker(&OFFLINE_BROKERS, |broker| {
+            Hosts::of(&broker.image()).offline().map(|id| id.get()).collect()
+        }),
+        Question::about_broker(&STRAYS, |broker| broker.strays.stray_logs()),
+        Question::about_broker(&LOSSES, |broker| broker.replicas.report_losses()),
+        Question::about_broker(&DAMAGED, |broker| damaged::own(&broker.cx)),
+        Question::about_broker(&DELETED_TOPICS, |broker| broker.admin.deleted_topics()),
+        Question::about_broker(&RESTORED_LOGS, |broker| vec![broker.restore.report_logs()]),
+        Question::new(&REBALANCE_PREVIEW, Scope::Broker, |asked, ()| preview(asked, None)),
+        Question::new(&DRAIN_PREVIEW, Scope::Broker, |asked, drained| preview(asked, Some(drained))),
+        Question::of_peer(&LINK, |broker, probe| links::respond(&broker.cx, probe)),
+        Question::of_peer(&HOLES, |broker, question| broker.replicas.report_holes(question)),
+        Question::of_peer(&LOGS, |broker, partitions| by_logs::report(&broker.cx, partitions)),
+        Question::of_peer(&REMOVALS, |broker, partition| broker.reports.own_removals(partition)),
+        Question::about_topic(&MIRROR, |asked, topic| asked.image.mirror(topic.id).cloned()),
+        Question::about_topic(&PROMOTED, |asked, topic| {
+            asked.image.topic_values.get(&topic.id).is_some_and(|value| value.was_mirror)
+        }),
+        Question::about_topic(&TIERS, |asked, topic| {
+            let held = asked.broker.cx.partitions.topic(topic.name.as_str());
+            held.map(|topic| tiering::reports(&topic)).unwrap_or_default()
+        }),
+        Question::new(&DAMAGED, Scope::Topic, async |asked, ()| {
+            Ok(asked.broker.admin.damaged_replicas(asked.topic()?).await)
+        }),
+        Question::new(&WHY, Scope::TopicWithAudit, explain),
+    ]
+});
+
+/// One report, with the permission that it needs and the function that computes it.
+pub(crate) struct Question {
+    name: &'static str,
+    scope: Scope,
+    answer: Box<AnswerFor>,
+}
+
+/// Begins to compute the report for a key. It returns `None` if the key's argument cannot be read.
+type AnswerFor = dyn Fn(Asked, &str) -> Option<Answer> + Send + Sync;
+
+/// The JSON of a report, or the reason for a refusal.
+type Answer = BoxFuture<'static, Result<String, ApiError>>;
+
+/// What a report is about, and who may read it.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Scope {
+    /// This broker, for a user with DescribeConfigs on the cluster.
+    Broker,
+    /// This broker, for another broker: a user with ClusterAction.
+    Peer,
+    /// A topic, for a user with DescribeConfigs on it.
+    Topic,
+    /// A topic, for a user with DescribeConfigs on it and on the cluster. The audit trail names other clients.
+    TopicWithAudit,
+}
+
+/// What the function of a report gets.
+struct Asked {
+    broker: Arc<Broker>,
+    image: Arc<ClusterImage>,
+    /// The name of the topic, or the id of the broker.
+    resource: String,
+}
+
+impl Asked {
+    fn topic(&self) -> Result<&TopicImage, ApiError> {
+        // Kafka sends an empty message here.
+        let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
+        self.image.topic(&self.resource).map(AsRef::as_ref).ok_or_else(unknown)
+    }
+}
+
+impl Question {
+    fn new<T: Serialize, A: Argument, F: Future<Output = Result<T, ApiError>> + Send + 'static>(
+        report: &'static Report<T, A>,
+        scope: Scope,
+        compute: impl Fn(Asked, A) -> F + Send + Sync + 'static,
+    ) -> Self {
+        let answer = move |asked, key: &str| -> Option<Answer> {
+            let value = compute(asked, report.argument_in(key)?);
+            Some(Box::pin(async move { Ok(report.encode(&value.await?)) }))
+        };
+        Self { name: report.name, scope, answer: Box::new(answer) }
+    }
+
+    /// A report about this broker. It is computed on a storage thread, because it may wait for a disk.
+    fn about_broker<T: Serialize + Send>(report: &'static Report<T>, compute: fn(&Broker) -> T) -> Self {
+        Self::new(report, Scope::Broker, move |Asked { broker, .. }, ()| async move {
+            let log_dirs = Arc::clone(&broker.cx.log_dirs);
+            log_dirs.describe(move || Some(compute(&broker))).await.ok_or_else(not_computed)
+        })
+    }
+
+    /// A question of another broker, which is answered from memory.
+    fn of_peer<T: Serialize + Send, A: Argument>(
+        report: &'static Report<T, A>,
+        compute: fn(&Broker, &A) -> T,
+    ) -> Self {
+        Self::new(report, Scope::Peer, move |asked, argument| ready(Ok(compute(&asked.broker, &argument))))
+    }
+
+    /// A report about a topic, which is answered from memory.
+    fn about_topic<T: Serialize + Send>(
+        report: &'static Report<T>,
+        compute: fn(&Asked, &TopicImage) -> T,
+    ) -> Self {
+        Self::new(report, Scope::Topic, move |asked, ()| ready(asked.topic().map(|it| compute(&asked, it))))
+    }
+
+    /// Whether `key` of a resource requests this report.
+    pub fn is_asked_by(&self, resource_type: i8, resource_name: &str, key: &str) -> bool {
+        let is_its_resource = match self.scope {
+            Scope::Broker | Scope::Peer => resource_type == RESOURCE_BROKER && !resource_name.is_empty(),
+            Scope::Topic | Scope::TopicWithAudit => resource_type == RESOURCE_TOPIC,
+        };
+        let has_argument = self.name.ends_with('.');
+        is_its_resource && if has_argument { key.starts_with(self.name) } else { key == self.name }
+    }
+
+    /// Returns the JSON of the report that `key` requests, if the client may read it.
+    pub async fn answer(
+        &self,
+        broker: &Arc<Broker>,
+        access: &Access,
+        resource_name: &str,
+        key: &str,
+    ) -> Result<String, ApiError> {
+        self.check_access(broker.id(), access, resource_name)?;
+
+        let asked =
+            Asked { broker: Arc::clone(broker), image: broker.image(), resource: resource_name.into() };
+        let unreadable = || ApiError::invalid(format!("the argument of {} cannot be read", self.name));
+        (self.answer)(asked, key).ok_or_else(unreadable)?.await
+    }
+
+    fn check_access(&self, me: BrokerId, access: &Access, name: &str) -> Result<(), ApiError> {
+        let describe = Operation::DescribeConfigs;
+        match self.scope {
+            Scope::Broker => check_own_id(me, &config_entity(access, describe, RESOURCE_BROKER, name)?),
+            Scope::Peer => {
+                check_own_id(me, &config_entity(access, Operation::ClusterAction, RESOURCE_BROKER, name)?)
+            }
+            Scope::Topic => config_entity(access, describe, RESOURCE_TOPIC, name).map(drop),
+            Scope::TopicWithAudit => {
+                config_entity(access, describe, RESOURCE_TOPIC, name)?;
+                Ok(access.cluster(describe)?)
+            }
+        }
+    }
+}
+
+/// Fails if a request names another broker than `me`, which may have had the same address before.
+pub(crate) fn check_own_id(me: BrokerId, named: &ConfigEntity) -> Result<(), ApiError> {
+    match named {
+        ConfigEntity::Broker(id) if *id != me => Err(ApiError::invalid(format!(
+            "broker {me} returns only its own configuration: send the request to broker {id}"
+        ))),
+        _ => Ok(()),
+    }
+}
+
+/// Computes what a rebalance would move, or the drain of the broker `drained`.
+async fn preview(asked: Asked, drained: Option<BrokerId>) -> Result<RebalancePreview, ApiError> {
+    rebalance_preview::of(&asked.broker.peers, drained).await.ok_or_else(not_computed)
+}
+
+/// Explains why the partition `index` of a topic has its leader.
+async fn explain(asked: Asked, index: usize) -> Result<PartitionReport, ApiError> {
+    let topic = asked.topic()?;
+    let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
+    // The rest of the report is also useful while etcd is unavailable.
+    let trail = asked.broker.cx.metadata.audit_trail().await.unwrap_or_default();
+
+    let mut report = why::report(&asked.image, topic, index, state, &trail);
+    let partition = TopicPartition::new(topic.name.clone(), report.partition);
+    report.removals = asked.broker.reports.removals(&partition).await;
+    Ok(report)
+}
+
+/// The error for a report whose thread has failed, or has ended because the broker stops.
+fn not_computed() -> ApiError {
+    ApiError::new(ErrorCode::UnknownServerError, "the report could not be computed")
+}
