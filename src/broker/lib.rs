@@ -45,11 +45,11 @@
 //!
 //! | tasks in | what they do |
 //! |---|---|
-//! | [`reconcile`] | open logs, and give partitions their roles |
+//! | [`reconcile`] | open, repair and remove logs, and give partitions their roles |
 //! | [`context`] | announce that the last log is recovered; compare clocks; confirm settings |
 //! | [`election`] | elect leaders, also after a restore; detect dead brokers; drain |
 //! | [`links`] | probe the links to other brokers; without etcd, ask them who leads |
-//! | [`replicas`] | change the ISR; repair damaged logs; handle failed and full disks; expire strays |
+//! | [`replicas`] | change the ISR; store the known damage; follow failed and full disks; expire strays |
 //! | [`controller`] | carry out the controller's plan and rebalances, on the controller |
 //! | [`coordinators`] | run the timers of the coordinators; add replicas to internal topics |
 //! | [`share`] | load idle share partitions, and find lost state |
@@ -212,7 +212,7 @@ impl Broker {
         );
         task::spawn_tracked(tasks, isr::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, damage::run(self.replicas.clone(), stop.clone()));
-        task::spawn_tracked(tasks, failed_disks::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, failed_disks::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, status::run(self.reports.clone(), stop.clone()));
         task::spawn_tracked(tasks, last_address::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, fetch::session::cache::run(self.fetches.clone(), stop.clone()));

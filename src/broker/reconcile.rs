@@ -1,34 +1,30 @@
-//! Applies each metadata image: opens the logs of partitions assigned to this broker, gives each partition
-//! its role from the image, and applies configuration. One task applies the images in order; it is the only
-//! writer of [`Partitions`](super::context::partitions::Partitions).
+//! The task that looks after this broker's replicas. It applies each metadata image in order: it tells the
+//! [`Lives`] of the replicas what has changed, gives each partition its role, and applies the configuration.
+//! It is the only writer of [`Partitions`](super::context::partitions::Partitions). Between two images, it
+//! lets the lives observe the replicas that fail or need a repair.
 //!
-//! Applying an image never waits. It returns operations that wait for a disk or for etcd as [`Work`], which
-//! runs in other tasks.
+//! This task never waits for a disk or for etcd. Such work runs in tasks of its own.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
-use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, TopicPartition, task};
-use ketcd_base::{error, warn};
+use ketcd_base::error;
+use ketcd_base::types::{BrokerEpoch, BrokerId, MaybeFuture, TopicId, task};
 use ketcd_config::Dynamic;
 use ketcd_log::Unusable;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity, PartitionImage, ReplicaEntry, TopicImage};
 use ketcd_replication::leader::Rules;
-use ketcd_replication::{Applied, OfflineReason, Partition};
+use ketcd_replication::{Applied, Partition};
 use tokio::task::JoinSet;
 use tokio_util::sync::CancellationToken;
 
 use super::Broker;
 use super::admin::topics::is_internal;
 use super::context::BrokerContext;
-use super::context::partitions::{PartitionId, Topic};
-use super::replicas::removal::{ReplicaRemover, Work, WorkDone};
+use super::context::partitions::Topic;
+use super::replicas::lives::{Lives, WorkDone};
 
-/// Time until a partition that could not be opened is tried again.
-const OPEN_AGAIN: Duration = Duration::from_secs(5);
 /// Topics in one step of [`Reconciler::sweep_next`].
 const SWEEP_BATCH: usize = 512;
 
@@ -38,41 +34,47 @@ pub async fn run(broker: Arc<Broker>, stop: CancellationToken) {
     let mut registrations = broker.cx.metadata.registrations();
     let mut reconciler = Reconciler::new(&broker);
     let mut workers: JoinSet<WorkDone> = JoinSet::new();
-    let mut work = reconciler.carry_out(&images.borrow_and_update().clone());
+    reconciler.carry_out(&images.borrow_and_update().clone());
+    let mut finished = None;
     loop {
-        for work in work.drain(..) {
+        // Work that has panicked has no result. The panic is logged, and a restart repeats the work.
+        let results = finished.take().into_iter().chain(std::iter::from_fn(|| workers.try_join_next()));
+        reconciler.lives.finish(results.flatten(), &reconciler.seen);
+        reconciler.lives.observe_due();
+        for work in reconciler.lives.take_work() {
             workers.spawn(work);
         }
+
         // Images may follow each other for seconds, and elections run on this thread too.
         tokio::task::yield_now().await;
-        work = tokio::select! {
+        let applies_image = tokio::select! {
             biased;
             () = stop.cancelled() => return,
             changed = images.changed() => {
                 if changed.is_err() {
                     return;
                 }
-                reconciler.carry_out(&images.borrow_and_update().clone())
+                true
             }
             // The image with a registration may arrive before the session knows it.
-            Ok(()) = registrations.changed() => reconciler.carry_out(&images.borrow_and_update().clone()),
+            Ok(()) = registrations.changed() => true,
             () = broker.replicas.partition_events.roles_requested() => {
                 reconciler.roles_are_due = true;
-                reconciler.carry_out(&images.borrow_and_update().clone())
-            }
-            () = tokio::time::sleep(OPEN_AGAIN), if !reconciler.not_opened.is_empty() => {
-                reconciler.carry_out(&images.borrow_and_update().clone())
+                true
             }
             () = std::future::ready(()), if reconciler.sweep.is_some() => {
                 reconciler.sweep_next();
-                Vec::new()
+                false
             }
-            Some(done) = workers.join_next() => match done {
-                Ok(done) => reconciler.remover.done(done, &reconciler.seen),
-                // The panic is already logged. The work is not retried until a restart.
-                Err(_) => Vec::new(),
+            Some(result) = workers.join_next() => {
+                finished = Some(result);
+                false
             }
+            () = reconciler.lives.until_due() => false,
         };
+        if applies_image || reconciler.lives.is_opening_due() {
+            reconciler.carry_out(&images.borrow_and_update().clone());
+        }
     }
 }
 
@@ -82,21 +84,13 @@ struct Reconciler {
     seen: Arc<ClusterImage>,
     /// This broker's id and epoch when `seen` was applied.
     me: ReplicaEntry,
-    remover: ReplicaRemover,
+    lives: Lives,
     /// A partition went offline or came back online, or the corrected image has changed: `seen` must be
     /// applied again.
     roles_are_due: bool,
     /// The partitions that this broker leads have not seen the registrations in `seen` yet, from this topic
     /// on.
     sweep: Option<TopicId>,
-    /// Topics with partitions that could not be opened: the next run tries again.
-    not_opened: BTreeSet<TopicId>,
-    /// Partitions whose logs may be in a directory that could not be opened.
-    in_offline_dir: BTreeSet<PartitionId>,
-    /// Logs that were found missing and are not logged yet.
-    missing_logs: usize,
-    /// The first registration of this process; 0 after a later restore.
-    began: BrokerEpoch,
 }
 
 impl Reconciler {
@@ -107,27 +101,21 @@ impl Reconciler {
             cx: Arc::clone(&broker.cx),
             seen: Arc::default(),
             me: ReplicaEntry { id: BrokerId(-1), epoch: BrokerEpoch(0) },
-            remover: ReplicaRemover::new(broker.cx.clone(), broker.strays.clone(), broker.restore.clone()),
+            lives: Lives::new(broker),
             roles_are_due: false,
             sweep: None,
-            not_opened: BTreeSet::new(),
-            in_offline_dir: BTreeSet::new(),
-            missing_logs: 0,
-            began: broker.cx.replica_entry().epoch,
         }
     }
 
     /// Brings this broker from the last image to `image`. Costs what has changed, unless the change affects
     /// every topic.
-    fn carry_out(&mut self, image: &Arc<ClusterImage>) -> Vec<Work> {
+    fn carry_out(&mut self, image: &Arc<ClusterImage>) {
         let me = self.cx.replica_entry();
         let brokers_changed = !self.seen.has_same_brokers(image);
         let is_restore =
             self.seen.revision > 0 && self.seen.position().restore() != image.position().restore();
         if is_restore {
             self.cx.partitions.all().iter().for_each(|partition| partition.note_restore());
-            // Revisions may have begun again. No log that is opened from now on was missing at the start.
-            self.began = BrokerEpoch(0);
         }
         let all_changed = std::mem::take(&mut self.roles_are_due)
             || me != self.me
@@ -143,17 +131,17 @@ impl Reconciler {
         let changed = image.changed_topics(&self.seen);
         self.broker.admin.mirror_names.observe(&self.seen, image, &changed, self.cx.clock.elapsed());
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
-        let mut work = self.remover.delete_topics(image, &self.seen, &changed);
+        self.lives.delete_topics(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);
         if is_restore || changed.iter().any(|id| self.is_renamed(image, *id)) {
-            work.extend(self.set_renamed_topics_aside(image));
+            self.set_renamed_topics_aside(image);
         }
         if is_restore {
             // A restored topic may need the directory of a lost one.
-            work.extend(self.remover.keep(|id| !image.topics.contains_key(&id)));
+            self.lives.note_restore(|id| !image.topics.contains_key(&id));
         }
         let mut put = Vec::new();
-        let not_opened = std::mem::take(&mut self.not_opened);
+        let not_opened = self.lives.take_not_opened();
         let visited = (!defaults_changed && !all_changed).then(|| changed.union(&not_opened));
         for topic in in_order_of_recovery(image.topics_or_all(visited)) {
             let before = self.seen.topics.get(&topic.id);
@@ -164,7 +152,7 @@ impl Reconciler {
             if not_opened.contains(&topic.id)
                 || !before.is_some_and(|before| !before.deleting && has_same_replicas(before, topic))
             {
-                match self.open_topic(image, topic, me, not_opened.contains(&topic.id)) {
+                match self.open_topic(image, topic, me) {
                     Some(topic) => put.push(topic),
                     None => removed.push(topic.id),
                 }
@@ -187,12 +175,6 @@ impl Reconciler {
             }
         }
         self.replace_held_topics(put, &removed);
-        if let partitions @ 1.. = std::mem::take(&mut self.missing_logs) {
-            warn!(
-                partitions,
-                "logs of this broker are missing, as on a new disk: they are copied from other replicas"
-            );
-        }
         self.cx.broker_count.lock().observe(image.brokers.len(), self.cx.clock.elapsed());
         self.broker.coordinators.lead_coordinators(image);
         if image.revision > 0 {
@@ -203,10 +185,10 @@ impl Reconciler {
             self.sweep = Some(TopicId::ZERO);
             self.sweep_next();
         }
-        if is_restore && !mutated(Mutation::E18Deletes) {
-            work.extend(self.remover.keep(|_| true));
+        if is_restore {
+            self.lives.note_restore(|_| true);
         }
-        work.extend(self.remover.next(image));
+        self.lives.note_applied(image);
         if image.is_registered(me) {
             // ORDER: an election that compares logs waits for `applied_registration`, and replaces the
             // entries that this looks for.
@@ -214,7 +196,6 @@ impl Reconciler {
             self.cx.applied_registration.store(me.epoch.get(), Ordering::Release);
         }
         self.cx.applied.send_replace(image.revision);
-        work
     }
 
     /// Changes the partitions that this broker holds. Those that it loses are not fetched any more.
@@ -253,14 +234,16 @@ impl Reconciler {
     }
 
     /// Keeps the logs of topics that have got another name as strays. They are taken back under that name.
-    fn set_renamed_topics_aside(&mut self, image: &ClusterImage) -> Vec<Work> {
+    fn set_renamed_topics_aside(&mut self, image: &ClusterImage) {
         let mut renamed = self.cx.partitions.topics();
         renamed.retain(|held| self.is_renamed(image, held.id));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();
-        renamed.iter().flat_map(|held| held.partitions()).for_each(|partition| self.remover.add(partition));
+        renamed
+            .iter()
+            .flat_map(|held| held.partitions())
+            .for_each(|partition| self.lives.unassign(partition));
         self.replace_held_topics(Vec::new(), &ids);
-        self.not_opened.extend(&ids);
-        self.remover.keep(|id| ids.contains(&id))
+        self.lives.note_renamed(&ids);
     }
 
     /// Topics that this broker holds and that are missing in `image`. They were not marked as deleted, so
@@ -268,111 +251,39 @@ impl Reconciler {
     fn lost_topics(&mut self, image: &ClusterImage, changed: &BTreeSet<TopicId>) -> Vec<TopicId> {
         let lost: Vec<_> = changed.iter().filter(|id| !image.topics.contains_key(*id)).copied().collect();
         for held in lost.iter().filter_map(|id| self.cx.partitions.topic_by_id(*id)) {
-            held.partitions().for_each(|partition| self.remover.add(partition));
+            held.partitions().for_each(|partition| self.lives.unassign(partition));
         }
         lost
     }
 
-    /// Whether a partition of `topic` was created before this process first registered.
-    fn is_older_than_process(&self, image: &ClusterImage, topic: &TopicImage, index: i32) -> bool {
-        // A mirror's value changes with its mark, so its revision does not show the age of its partitions.
-        let mirror = image.topic_values.get(&topic.id).filter(|value| value.mirror.is_some());
-        topic.mod_revision < self.began.get()
-            || mirror.is_some_and(|value| value.epoch_of(self.me.id, index) < self.began)
-    }
-
-    /// Opens new partitions of the topic, keeps those already open, and applies roles.
-    /// `None` if this broker holds none of its partitions. `is_retry`: some could not be opened before.
+    /// Opens the new partitions of a topic, keeps those that are open, closes those that have left, and
+    /// applies the roles. Returns `None` if this broker then holds none of its partitions.
     fn open_topic(
         &mut self,
         image: &Arc<ClusterImage>,
-        source: &Arc<TopicImage>,
+        source: &TopicImage,
         me: ReplicaEntry,
-        is_retry: bool,
     ) -> Option<Arc<Topic>> {
         let held = self.cx.partitions.topic_by_id(source.id);
-        let config = self.cx.log_config(image, source);
-        let mut partitions = Vec::with_capacity(source.partitions.len());
-        let mut not_opened = false;
-        for (index, state) in (0..).zip(&source.partitions) {
-            let known = held.as_ref().and_then(|held| held.partition(index)).cloned();
-            if !state.replicas.contains(&me.id) {
-                known.iter().for_each(|partition| self.remover.add(partition));
-                partitions.push(None);
-                continue;
+        let is_assigned =
+            |index| source.partition(index).is_some_and(|state| state.replicas.contains(&me.id));
+        for partition in held.iter().flat_map(|held| held.partitions()) {
+            if !is_assigned(partition.name().partition) {
+                self.lives.unassign(partition);
             }
-            let known = known.or_else(|| self.remover.take_back(source.id, index));
-            let opened = known.or_else(|| {
-                let name = TopicPartition::new(source.name.clone(), index);
-                if self.remover.is_being_kept(source.id) {
-                    // Until it has its new name, the log would not be found.
-                    not_opened = true;
-                    return None;
-                }
-                let is_older = self.is_older_than_process(image, source, index);
-                let existed = !state.adding.contains(&me.id)
-                    && (is_older || self.in_offline_dir.contains(&(source.id, index)));
-                if existed && let Some(directory) = self.cx.log_dirs.in_offline_dir(&name) {
-                    // A new log in another directory would hide the old one.
-                    if !is_retry {
-                        error!(
-                            partition = %name, directory = %directory.display(),
-                            "the log of this partition may be in a directory that cannot be used: repair the \
-                             directory, or remove it from log.dirs to give up its logs"
-                        );
-                    }
-                    self.in_offline_dir.insert((source.id, index));
-                    not_opened = true;
-                    return None;
-                }
-                match self.cx.log_dirs.open_log(&name, source.id, Arc::clone(&config)) {
-                    Ok(log) => {
-                        let clock = self.cx.clock.clone();
-                        let partition_events = Arc::clone(&self.broker.replicas.partition_events);
-                        let losses = &self.broker.replicas.losses;
-                        let partition =
-                            Partition::new(name, source.id, log, clock, partition_events, Arc::clone(losses));
-                        // Whether the replica was assigned here before this process started.
-                        let was_here = !state.adding.contains(&me.id) && is_older;
-                        let is_given_up =
-                            image.is_restored_from_bucket() && image.is_from_backup(source, state);
-                        if was_here && !is_given_up && self.cx.log_dirs.misses_files(partition.log()) {
-                            drop(partition.take_offline(OfflineReason::Gone));
-                            self.missing_logs += 1;
-                        } else {
-                            self.cx.log_dirs.create_directory_of(partition.log());
-                            // A mirror gets its lost records again (rule M5).
-                            if losses.may_be_short(partition.id())
-                                && !config.is_mirror
-                                && !image.is_from_backup(source, state)
-                            {
-                                self.broker.replicas.compare_with_committed(&partition);
-                            }
-                        }
-                        Some(partition)
-                    }
-                    Err(cause) => {
-                        error!(
-                            partition = %name, %cause,
-                            "partition cannot be opened: it is offline here until a retry succeeds"
-                        );
-                        not_opened = true;
-                        None
-                    }
-                }
-            });
-            partitions.push(opened);
         }
-        // After a restore of etcd, the topic may have fewer partitions.
-        let lost = held.iter().flat_map(|held| held.partitions());
-        lost.filter(|lost| source.partition(lost.name().partition).is_none())
-            .for_each(|lost| self.remover.add(lost));
-        if not_opened {
-            self.not_opened.insert(source.id);
-        }
+
+        let config = self.cx.log_config(image, source);
+        let host = |index| {
+            let known = held.as_ref().and_then(|held| held.partition(index)).cloned();
+            is_assigned(index)
+                .then(|| known.or_else(|| self.lives.assign(image, (source, index), &config)))?
+        };
+        let partitions: Vec<_> = (0..).take(source.partitions.len()).map(host).collect();
         if partitions.iter().all(Option::is_none) {
             return None;
         }
+
         let topic = Arc::new(Topic::new(source.name.clone(), source.id, Arc::clone(&config), partitions));
         topic.set_config(&config);
         self.apply(image, source, &topic, me);

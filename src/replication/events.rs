@@ -72,9 +72,9 @@ pub struct PartitionEvents {
     /// was offline, was cut off from its followers, waited long for a follower, or had a newer leader epoch
     /// than etcd.
     pub troubled: PartitionSet,
-    /// Replicas that need a repair, because they are offline with missing or damaged records, or must copy
-    /// their logs again (rule F9).
-    pub to_repair: PartitionSet,
+    /// Replicas whose [life](crate::lifecycle) must observe them, because their logs fail, they are offline
+    /// with missing or damaged records, or they must copy their logs again (rule F9).
+    pub to_observe: PartitionSet,
     roles: Notify,
 }
 

@@ -16,9 +16,9 @@
 //! | [`election`] | ballots, and transfers of the leadership |
 //! | [`members`], [`record`] | the ISR and ELR of the next partition record; changes of that record |
 //! | [`reassignment`] | the steps of a move of replicas |
+//! | [`lifecycle`] | when a replica's log is opened, taken offline, repaired and deleted |
 //! | [`offline`] | how a replica with a damaged or offline log leaves the partition record |
 //! | [`holes`] | who leads if logs are damaged, and whether any replica has the records |
-//! | [`repair`] | each step of the repair of a bad replica |
 //! | [`restored`] | elections after a restore of etcd |
 //! | [`replica_selector`] | the replica from which a consumer reads |
 //! | [`stop_order`] | the order of brokers that are asked to stop together |
@@ -45,12 +45,12 @@ pub mod fetch_waiter;
 pub mod follower;
 pub mod holes;
 pub mod leader;
+pub mod lifecycle;
 pub mod links;
 pub mod members;
 pub mod offline;
 pub mod partition;
 pub mod reassignment;
-pub mod repair;
 pub mod replica_selector;
 pub mod restored;
 pub mod stop_order;

@@ -18,7 +18,7 @@ use ketcd_coordinator::group::OFFSETS_TOPIC;
 use ketcd_coordinator::group::command::{GroupKind, Name};
 use ketcd_coordinator::runtime::AnyCoordinator as _;
 use ketcd_metadata::image::ClusterImage;
-use ketcd_replication::{Partition, election};
+use ketcd_replication::{Partition, election, lifecycle};
 
 use super::Replicas;
 use super::offline::RETRY_AFTER;
@@ -61,25 +61,15 @@ impl Committed {
 }
 
 impl Replicas {
-    /// Marks the logs of which this broker has the only replica as possibly short, if its disks may have lost
-    /// data, for example because a volume was restored from a snapshot. If only the process was killed, the
-    /// logs are not compared with committed offsets: a kill loses no data, and clients may commit any offset.
-    ///
-    /// Also marks the partitions that `ketcd adopt --without-broker` has given to this broker without a log.
+    /// Notes the replicas whose logs must be compared with the committed offsets before they lead. The
+    /// coordinators would need the internal topics for that, so these are left out.
     pub(super) fn note_logs_that_may_be_short(&self, image: &ClusterImage) {
         let me = self.cx.replica_entry();
-        let has_reported_loss = image.intact.get(&me.id).is_some_and(|since| *since >= me.epoch);
-        let may_have_lost_data = has_reported_loss || self.cx.log_dirs.data_may_be_lost();
-
+        let may_have_lost_data = self.cx.log_dirs.data_may_be_lost();
         for (topic, index, state) in image.partitions() {
-            if !may_have_lost_data && !state.was_adopted_without_logs() {
-                continue;
-            }
-
-            let was_only_replica = state.has_one_copy()
-                && state.original_replicas() == [me.id]
-                && topic.mod_revision < me.epoch.get();
-            if was_only_replica && !is_internal(topic.name.as_str()) && !image.is_from_backup(topic, state) {
+            if lifecycle::may_be_short_at_start(image, topic, state, me, may_have_lost_data)
+                && !is_internal(topic.name.as_str())
+            {
                 self.losses.note_may_be_short((topic.id, index));
             }
         }
@@ -87,7 +77,7 @@ impl Replicas {
 
     /// Makes a partition's only replica, which may have lost data, skip to the largest committed offset
     /// before it leads (rule S9).
-    pub(crate) fn compare_with_committed(self: &Arc<Self>, partition: &Arc<Partition>) {
+    pub(super) fn compare_with_committed(self: &Arc<Self>, partition: &Arc<Partition>) {
         // The partition owns the future, so strong references would form a cycle.
         let replicas = Arc::downgrade(self);
         let replica = Arc::downgrade(partition);

@@ -1,6 +1,5 @@
-//! Takes a replica offline when its disk or its log fails, as soon as other replicas can serve its partition,
-//! and brings it back online when the failure has ended (rule B5). A log that is full, hangs or cannot be
-//! written may still be readable, so it stays online if no other replica can take over.
+//! Follows the health of the disks (rule B5). The replicas whose logs fail are passed to their
+//! [lives](ketcd_replication::lifecycle), which decide whether they go offline.
 //!
 //! This task also lists two kinds of log directories in the broker's registration in etcd, so that they get
 //! no new replicas: the directories that accept no records, and the directories that an operator has
@@ -13,24 +12,26 @@ use ketcd_base::types::task;
 use ketcd_base::{debug, info, warn};
 use ketcd_log::LogHealth;
 use ketcd_metadata::Directories;
-use ketcd_metadata::image::{ClusterImage, ReplicaEntry, TopicImage};
 use ketcd_replication::Partition;
-use ketcd_replication::offline::{self, Decision, OfflineReason, Stage};
 use tokio_util::sync::CancellationToken;
 use uuid::Uuid;
 
+use super::Replicas;
 use crate::context::BrokerContext;
 
-/// The interval of the checks while replicas are failing. By the next check, other replicas may be able to
-/// take over, or the logs may work again.
-const POLL_INTERVAL: Duration = Duration::from_secs(1);
+/// The pause before the state of the log directories is sent to etcd again.
+const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// Takes the replicas of this broker offline and back online, until `stop`.
-pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
+/// Reacts to each change in the health of a log directory or a log, until `stop`.
+pub async fn run(replicas: Arc<Replicas>, stop: CancellationToken) {
+    let cx = &replicas.cx;
     let mut known = Vec::new();
-    let mut announced = registered(&cx);
+    let mut announced = registered(cx);
     loop {
-        let any_fails = check_replicas(&cx);
+        for topic in cx.partitions.topics() {
+            topic.partitions().for_each(|partition| observe_if_failing(&replicas, partition));
+        }
+
         let offline = cx.log_dirs.offline();
         if offline != known {
             report(&offline);
@@ -53,7 +54,7 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
             biased;
             () = stop.cancelled() => return,
             () = cx.log_dirs.health_changed() => {}
-            () = tokio::time::sleep(POLL_INTERVAL), if any_fails || announcing => {}
+            () = tokio::time::sleep(RETRY_AFTER), if announcing => {}
         }
     }
 }
@@ -76,38 +77,18 @@ fn report(directories: &[Uuid]) {
     }
 }
 
-/// Takes failing replicas offline, and working ones back online. Returns whether any replica fails.
-fn check_replicas(cx: &BrokerContext) -> bool {
-    let image = cx.image();
-    let me = cx.replica_entry();
-    let mut any_fails = false;
-    for held in cx.partitions.topics() {
-        let Some(topic) = image.topic_by_id(held.id) else { continue };
-        for partition in held.partitions() {
-            let health = partition.log().health();
-            let is_out = partition.offline_state().is_some_and(|(reason, _)| reason.is_temporary());
-            if partition.log().has_failed() && health != LogHealth::Offline {
-                any_fails = true;
-                try_again(partition);
-            }
-            if health == LogHealth::Works && !is_out {
-                continue;
-            }
-            any_fails |= health != LogHealth::Works;
-            match (should_go_offline(cx, &image, topic, partition, me, health), is_out) {
-                (true, false) => drop(partition.take_offline(reason_for(health))),
-                (false, true) => partition.rejoin(),
-                _ => {}
-            }
-        }
+/// Lets the life of a replica observe it, if its log fails or has failed until now.
+pub(super) fn observe_if_failing(replicas: &Replicas, partition: &Partition) {
+    let log = partition.log();
+    let has_failed = || partition.offline_state().is_some_and(|(reason, _)| reason.is_temporary());
+    if log.health() != LogHealth::Works || log.has_failed() || has_failed() {
+        replicas.partition_events.to_observe.add(partition);
     }
-    any_fails
 }
 
-/// Repeats, in the background, the operation that has failed on a log. The next check of the replicas sees
-/// the result.
-fn try_again(partition: &Arc<Partition>) {
-    let is_replaceable = matches!(partition.offline_state(), Some((_, Stage::Replaceable)));
+/// Repeats, in the background, the operation that has failed on a log. The health of the log then shows the
+/// result.
+pub(super) fn repeat_operation(partition: &Arc<Partition>, is_replaceable: bool) {
     let works = partition.log().try_again(is_replaceable);
     let partition = Arc::clone(partition);
     task::spawn(async move {
@@ -118,41 +99,4 @@ fn try_again(partition: &Arc<Partition>) {
             debug!(partition = %partition.name(), %cause, "a log still cannot be used");
         }
     });
-}
-
-const fn reason_for(health: LogHealth) -> OfflineReason {
-    match health {
-        LogHealth::NotOpened => OfflineReason::NotOpened,
-        LogHealth::NotWritten => OfflineReason::NotWritten,
-        LogHealth::Hangs => OfflineReason::Hangs,
-        LogHealth::Works | LogHealth::Offline => OfflineReason::Offline,
-    }
-}
-
-/// Returns whether a replica with this `health` should be offline, so that only other replicas serve its
-/// partition.
-fn should_go_offline(
-    cx: &BrokerContext,
-    image: &ClusterImage,
-    topic: &TopicImage,
-    partition: &Partition,
-    me: ReplicaEntry,
-    health: LogHealth,
-) -> bool {
-    let index = partition.name().partition;
-    let Some(state) = topic.partition(index) else { return false };
-    match health {
-        LogHealth::Works => false,
-        // Without etcd no other replica can take over, so going offline would only stop clients from reading.
-        LogHealth::NotWritten | LogHealth::Hangs => {
-            cx.is_etcd_reachable() && offline::is_served_by_another(image, state, me.id, reason_for(health))
-        }
-        LogHealth::NotOpened | LogHealth::Offline => {
-            let rules = cx.election_rules(image, topic);
-            let reason = reason_for(health);
-            let last_role = partition.role().epoch();
-            let decision = offline::decide(image.at(topic.id, index), me, reason, last_role, rules);
-            decision != Decision::Reached(Stage::LastCopy)
-        }
-    }
 }

@@ -1,15 +1,16 @@
 //! The background work on this broker's replicas: changes of the ISR, failed disks, repairs and removal.
 //!
-//! [`ketcd_replication`] makes most of the decisions. The tasks here carry them out in etcd, on the disks and
-//! with other brokers. They work with *partition records*, which hold each partition's leader, ISR and
-//! eligible leader replicas (ELR) in etcd, and they read those from the *image*, the copy of the metadata in
+//! [`ketcd_replication`] makes the decisions. The code here carries them out in etcd, on the disks and
+//! with other brokers. It works with *partition records*, which hold each partition's leader, ISR and
+//! eligible leader replicas (ELR) in etcd, and it reads those from the *image*, the copy of the metadata in
 //! this broker's memory.
 //!
 //! | files | subject |
 //! |---|---|
+//! | `lives.rs` | passes events to each replica's [life](ketcd_replication::lifecycle), and acts for it |
 //! | `isr.rs`, `links.rs`, `offline.rs` | write changes of partition records to etcd |
-//! | `failed_disks.rs`, `full_followers.rs` | take replicas on bad disks offline; free space on full disks |
-//! | `damage/`, `committed.rs` | repair damaged logs, and report lost records |
+//! | `failed_disks.rs`, `full_followers.rs` | announce bad disks; free space on full disks |
+//! | `damage/`, `committed.rs` | run the jobs of repairs, and report lost records |
 //! | `removal.rs`, `set_aside.rs` | delete logs that are no longer needed |
 
 mod committed;
@@ -18,8 +19,9 @@ pub mod failed_disks;
 pub(super) mod full_followers;
 pub mod isr;
 mod links;
+pub(super) mod lives;
 mod offline;
-pub mod removal;
+mod removal;
 pub(super) mod set_aside;
 
 use std::sync::Arc;

@@ -1,5 +1,4 @@
 //! Decides each step in the repair of a replica whose log is damaged or must be copied again (rules S9, F9).
-//! This module does no I/O.
 //!
 //! A *hole* is a range of offsets whose records are missing or damaged in a log. A replica is repaired by
 //! *cutting* its log: it removes everything from the damage on, and fetches it again from the leader. The
@@ -19,9 +18,10 @@
 //! If the leader changes before the cut, the follower comes back with its log unchanged ([`Step::Rejoin`]),
 //! because it may now have the only copy of the offsets 6 to 99.
 
+use ketcd_base::types::Offset;
 use ketcd_base::types::mutation::{Mutation, mutated};
 
-use super::Stage;
+use crate::offline::Stage;
 
 /// Why a replica needs a repair.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -34,7 +34,8 @@ pub enum Cause {
     /// Recovery has found missing or damaged records before intact ones, and keeps the log closed.
     HoleInClosedLog,
     /// Recovery has found that the end of the log, or the whole log, is missing, and keeps the log closed.
-    MissingEnd,
+    /// The log is known to have reached the offset `known`.
+    MissingEnd { known: Offset },
 }
 
 impl Cause {
@@ -55,8 +56,8 @@ pub enum Step {
     GoOffline,
     /// Cut the log before its damage, and come back online to fetch the rest.
     Cut,
-    /// Record that no replica has the missing end, and come back online without it.
-    GiveUpEnd,
+    /// Record that no replica has the missing end up to `known`, and come back online without it.
+    GiveUpEnd { known: Offset },
     /// Come back online with the log as it is.
     Rejoin,
 }
@@ -79,8 +80,8 @@ pub fn next_step(cause: Cause, stage: Option<Stage>, leader_agrees: bool) -> Ste
         (Hole | MissedRemovals, Some(Replaceable), true) => Step::Cut,
         (Hole | MissedRemovals, Some(LastCopy), _) | (Hole | MissedRemovals, Some(_), false) => Step::Rejoin,
 
-        (HoleInClosedLog | MissingEnd, None, _) => Step::GoOffline,
-        (HoleInClosedLog | MissingEnd, Some(Pending), _) => Step::Wait,
+        (HoleInClosedLog | MissingEnd { .. }, None, _) => Step::GoOffline,
+        (HoleInClosedLog | MissingEnd { .. }, Some(Pending), _) => Step::Wait,
 
         (HoleInClosedLog, Some(Replaceable), false) => Step::AskLeader,
         (HoleInClosedLog, Some(Replaceable), true) => Step::Cut,
@@ -88,8 +89,8 @@ pub fn next_step(cause: Cause, stage: Option<Stage>, leader_agrees: bool) -> Ste
         (HoleInClosedLog, Some(LastCopy), _) => Step::Wait,
 
         // No intact record follows a missing end, so the leader need not check anything.
-        (MissingEnd, Some(Replaceable), _) => Step::Cut,
-        (MissingEnd, Some(LastCopy), _) => Step::GiveUpEnd,
+        (MissingEnd { .. }, Some(Replaceable), _) => Step::Cut,
+        (MissingEnd { known }, Some(LastCopy), _) => Step::GiveUpEnd { known },
     }
 }
 
@@ -99,10 +100,12 @@ mod tests {
 
     use super::*;
 
+    const MISSING_END: Cause = Cause::MissingEnd { known: Offset::ZERO };
+
     /// Returns all inputs for which the next step is `step`.
     fn inputs_of(step: Step) -> Vec<(Cause, Option<Stage>, bool)> {
         let mut inputs = Vec::new();
-        for cause in [Cause::Hole, Cause::MissedRemovals, Cause::HoleInClosedLog, Cause::MissingEnd] {
+        for cause in [Cause::Hole, Cause::MissedRemovals, Cause::HoleInClosedLog, MISSING_END] {
             for stage in [None, Some(Stage::Pending), Some(Stage::Replaceable), Some(Stage::LastCopy)] {
                 inputs.extend([false, true].map(|leader_agrees| (cause, stage, leader_agrees)));
             }
@@ -118,15 +121,15 @@ mod tests {
             assert_eq!(inputs.len(), 5);
             for (cause, stage, leader_agrees) in inputs {
                 assert_eq!(stage, Some(Stage::Replaceable));
-                assert!(leader_agrees || cause == Cause::MissingEnd);
+                assert!(leader_agrees || cause == MISSING_END);
             }
         });
     }
 
     #[test]
     fn only_the_missing_end_of_the_last_copy_is_given_up() {
-        let expected = [false, true].map(|agrees| (Cause::MissingEnd, Some(Stage::LastCopy), agrees));
-        assert_eq!(inputs_of(Step::GiveUpEnd), expected);
+        let expected = [false, true].map(|agrees| (MISSING_END, Some(Stage::LastCopy), agrees));
+        assert_eq!(inputs_of(Step::GiveUpEnd { known: Offset::ZERO }), expected);
     }
 
     #[test]

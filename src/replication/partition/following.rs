@@ -15,6 +15,8 @@ use parking_lot::RwLockReadGuard;
 
 use super::{ActiveRole, Assigned, Partition, PartitionError, Role};
 use crate::follower::{self, FetchPosition};
+use crate::lifecycle::Fault;
+use crate::lifecycle::repair_steps::Cause;
 
 impl Partition {
     /// Runs `change` on the log, if this broker still follows the leader of `epoch` (rules F1, F7). The role
@@ -126,7 +128,7 @@ impl Partition {
     /// (rule F9).
     pub fn note_missed_removals(&self) {
         self.has_missed_removals.store(true, Ordering::Relaxed);
-        self.partition_events.to_repair.add(self);
+        self.partition_events.to_observe.add(self);
     }
 
     /// Returns whether the leader's last response said that this follower may have missed a tombstone or a
@@ -135,9 +137,27 @@ impl Partition {
         self.has_missed_removals.load(Ordering::Relaxed)
     }
 
+    /// Returns what the log knows of missing or damaged records, or of removals that this follower has
+    /// missed.
+    pub fn fault(&self) -> Option<Fault> {
+        match self.log.damage() {
+            Some(Unusable::EndMissing { end, known, .. }) => {
+                Some(Fault { cause: Cause::MissingEnd { known }, from: end })
+            }
+            Some(Unusable::Corrupt(hole)) => {
+                let from = Offset::new(hole.offsets.start).unwrap_or_default();
+                Some(Fault { cause: Cause::HoleInClosedLog, from })
+            }
+            _ => {
+                let cause = if self.has_missed_removals() { Cause::MissedRemovals } else { Cause::Hole };
+                self.start_of_repair().map(|from| Fault { cause, from })
+            }
+        }
+    }
+
     /// Returns the offset from which this follower must fetch its records again, because they are damaged or
     /// may lack a tombstone or marker. Returns `None` if the log needs no repair.
-    pub fn start_of_repair(&self) -> Option<Offset> {
+    fn start_of_repair(&self) -> Option<Offset> {
         if self.has_missed_removals() {
             let start = self.log.start_of_new_copy();
             if start < self.log.log_end_offset() {

@@ -85,13 +85,6 @@ impl Partition {
         assigned.offline_state.as_ref().map(|it| (it.reason, *it.stage.borrow()))
     }
 
-    /// Returns a receiver of the [`Stage`] of a replica that stays offline until it is repaired. Returns
-    /// `None` if the replica is online, or offline for a temporary reason.
-    pub fn stages_of_repair(&self) -> Option<watch::Receiver<Stage>> {
-        let assigned = self.assigned.read();
-        assigned.offline_state.as_ref().filter(|it| !it.reason.is_temporary()).map(|it| it.stage.subscribe())
-    }
-
     /// Brings the replica back online, and asks the broker to assign its role from the newest image. The log
     /// must be intact to its end, or be the best copy that exists.
     pub fn rejoin(&self) {
@@ -133,7 +126,7 @@ impl Partition {
                     );
                 }
                 if !reason.is_temporary() {
-                    self.partition_events.to_repair.add(self);
+                    self.partition_events.to_observe.add(self);
                 }
                 None
             }

@@ -15,10 +15,10 @@ use ketcd_metadata::txn::partitions::PartitionChange;
 use ketcd_replication::election::ElectionRules;
 use ketcd_replication::follower::{self, EpochLog, OutOfRange, Truncation};
 use ketcd_replication::leader::{Leader, LeaderHistory, Rules, UnsettledChange};
+use ketcd_replication::lifecycle::repair_steps::{Cause, Step, next_step};
 use ketcd_replication::links::LinkTable;
 use ketcd_replication::members;
 use ketcd_replication::offline::{self, Decision, OfflineReason};
-use ketcd_replication::repair::{self, Cause, Step};
 use ketcd_replication::replica_selector::{self, FollowerResponse, ReplicaOffsets};
 use ketcd_replication::restored::ComparedLog;
 
@@ -284,7 +284,7 @@ impl Replica {
         let Some(from) = self.log.scrubbed else { return };
         let mut isr = image.partition(topic_id(), self.partition).into_iter().flat_map(|state| &state.isr);
         let leader_agrees = isr.any(|entry| entry.id != me && image.brokers.contains_key(&entry.id));
-        match repair::next_step(Cause::Hole, None, leader_agrees) {
+        match next_step(Cause::Hole, None, leader_agrees) {
             Step::Cut => self.cut(from),
             Step::GoOffline => {
                 self.log.damaged = self.log.scrubbed.take();
@@ -333,7 +333,7 @@ impl Replica {
                 // A leader refuses the cut of the only in-sync replica. That guards a broker whose watch has
                 // missed events.
                 let leader_agrees = !context.is_only_in_sync(partition, me.id);
-                match repair::next_step(Cause::Hole, Some(stage), leader_agrees) {
+                match next_step(Cause::Hole, Some(stage), leader_agrees) {
                     // Pending writes of storage threads come before the truncation.
                     Step::Cut if self.writes.is_empty() => self.cut(from),
                     Step::Rejoin => self.log.damaged = None,

@@ -21,7 +21,7 @@ use ketcd_client::reports::{HOLES, HolesQuestion, ReplicaHoles};
 use ketcd_log::Log;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_replication::holes::end_of_missing_files;
-use ketcd_replication::{Partition, election, members};
+use ketcd_replication::{Partition, members};
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -83,11 +83,6 @@ impl Check {
         let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !image.is_in_sync(id, asker);
         self.is_agreed && (is_fetching || now < self.asked_at + LEAVES_WITHIN)
     }
-}
-
-pub(super) fn leader_of(cx: &BrokerContext, partition: &Partition) -> Option<BrokerId> {
-    let image = cx.image();
-    election::leader_now(&image, image.partition(partition.topic_id(), partition.name().partition)?)
 }
 
 /// Returns how many bytes per second all checks together may read. A check precedes a copy of the same
@@ -174,19 +169,15 @@ impl Replicas {
 
     /// Returns whether writes with acks=all would stop while `replica` copies its log again, which may take
     /// hours.
-    pub(super) fn is_needed_for_writes(
-        &self,
-        image: &ClusterImage,
-        id: PartitionId,
-        replica: BrokerId,
-    ) -> bool {
+    fn is_needed_for_writes(&self, image: &ClusterImage, id: PartitionId, replica: BrokerId) -> bool {
         image.at(id.0, id.1).found().is_some_and(|(topic, state)| {
             let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
             members::is_needed_for_writes(image, state, replica, min_insync_replicas)
         })
     }
 
-    pub(super) fn forget_old_checks(&self) {
+    /// Drops the checks for which no broker has asked for a while.
+    pub(in crate::replicas) fn forget_old_checks(&self) {
         let image = self.cx.image();
         let now = self.cx.clock.elapsed();
         self.log_checks.checks.lock().retain(|id, checks| {
@@ -197,19 +188,18 @@ impl Replicas {
         });
     }
 
-    /// Asks the leader to check its records from the offset `from` on. Returns the leader if it is another
-    /// broker and has shown that it can serve all those records.
-    pub(super) async fn leader_that_serves(&self, partition: &Partition, from: Offset) -> Option<BrokerId> {
-        let leader = leader_of(&self.cx, partition).filter(|leader| *leader != self.cx.id())?;
+    /// Asks the leader to check its records from the offset `from` on, and returns whether it has shown that
+    /// it can serve them all.
+    pub(super) async fn leader_serves(&self, leader: BrokerId, partition: &Partition, from: Offset) -> bool {
         let offsets = from.get()..i64::MAX;
         for pause in [Duration::ZERO, SHORT_CHECK] {
             tokio::time::sleep(pause).await;
             let report = self.ask_for_holes(leader, partition, offsets.clone()).await;
             if report.is_some_and(|report| report.is_checked && !report.has_hole_in(&offsets)) {
-                return Some(leader);
+                return true;
             }
         }
-        None
+        false
     }
 
     /// Asks the partition's other replicas for their holes, and makes them check `offsets`. A replica that

@@ -1,20 +1,15 @@
-//! What a leader does about its holes, which are the damaged or missing ranges of its log (rule S9).
-//!
-//! A leader cannot fetch records again, so it hands the leadership over to a better replica if there is any.
-//! If no replica has the files of the oldest segments, the leader moves the log start offset past them. Other
-//! records that no replica has are given up only when an operator asks for that.
+//! Runs the jobs of a leader with holes, which are the damaged or missing ranges of its log, and gives such
+//! records up when an operator asks for that (rule S9).
 
 use std::ops::Range;
 
 use ketcd_base::types::Offset;
 use ketcd_base::{debug, warn};
-use ketcd_client::reports::ReplicaHoles;
 use ketcd_log::{Hole, Missing};
-use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
+use ketcd_metadata::txn::partitions::PartitionChange;
 use ketcd_protocol::error::ErrorCode;
-use ketcd_replication::Partition;
-use ketcd_replication::election::{self, LeaderTransfer};
-use ketcd_replication::holes::{self, Others};
+use ketcd_replication::lifecycle::Outcome;
+use ketcd_replication::{Partition, holes};
 
 use super::checks::known_holes;
 use crate::errors::ApiError;
@@ -24,59 +19,31 @@ use crate::replicas::Replicas;
 const WITHOUT_FILES: &str = "the leader, since no replica has the files,";
 
 impl Replicas {
-    /// Makes one attempt to hand a partition with holes over to a better replica, or else to skip its missing
-    /// oldest segments.
-    pub(super) async fn lead_with_holes(&self, partition: &Partition) {
+    /// Asks the other replicas for their holes, unless this one has none after its unreadable files were
+    /// tried again. Without etcd, a leader could do nothing with their answers.
+    pub(super) async fn compare_holes(&self, partition: &Partition) -> Outcome {
         if partition.log().retry_bad_files().await.is_err() || !self.cx.is_etcd_reachable() {
-            return;
+            return Outcome::Inconclusive;
         }
 
         let own = known_holes(partition.log());
-        let Some(last) = own.holes.last() else { return };
+        let Some(last) = own.holes.last() else { return Outcome::Inconclusive };
         let others = self.holes_of_others(partition, last).await;
-
-        if let Some(change) = self.hand_over(partition, &own, &others) {
-            let outcomes = self.cx.metadata.change_partitions(vec![change]).await;
-            debug!(partition = %partition.name(), ?outcomes, "a leader with damaged records hands over");
-        } else if let Some(first) = holes::first_with_file(&own, &others).and_then(Offset::new) {
-            self.skip_missing_files(partition, first).await;
-        }
+        Outcome::Compared { own, others }
     }
 
-    fn hand_over(
-        &self,
-        partition: &Partition,
-        own: &ReplicaHoles,
-        others: &Others,
-    ) -> Option<PartitionChange> {
-        let image = self.cx.image();
-        let me = self.cx.replica_entry();
-        let at = image.at(partition.topic_id(), partition.name().partition);
-        let (topic, _) = at.found().filter(|(_, state)| state.leader == Some(me))?;
-
-        let sender = Precondition::BrokerEpochCurrent(me);
-        let min_insync_replicas = self.cx.election_rules(&image, topic).min_insync_replicas;
-        let why = &format!("broker {} has damaged records", me.id);
-        let better = holes::better_leaders(own, others).into_iter();
-        let mut transfers =
-            better.map(|to| LeaderTransfer { to, sender, leaving: None, min_insync_replicas, why });
-        let usual = transfers.clone().find_map(|transfer| election::hand_over(at, transfer));
-        usual.or_else(|| transfers.find_map(|transfer| election::hand_over_to_draining(at, transfer)))
+    pub(super) async fn hand_over(&self, partition: &Partition, change: PartitionChange) -> Outcome {
+        let outcomes = self.cx.metadata.change_partitions(vec![change]).await;
+        debug!(partition = %partition.name(), ?outcomes, "a leader with damaged records hands over");
+        Outcome::Inconclusive
     }
 
-    /// Raises the log start offset past the oldest segments, whose files no replica has. An operator has
-    /// probably deleted them to free space. This does nothing for a topic that is only compacted, because its
-    /// old records are still needed, or for a tiered topic, because the bucket may have the records.
-    async fn skip_missing_files(&self, partition: &Partition, first: Offset) {
+    /// Raises the log start offset past the oldest segments, whose files no replica has.
+    pub(super) async fn skip_missing_files(&self, partition: &Partition, first: Offset) -> Outcome {
         let log = partition.log();
         let missing = Missing { from: log.log_start_offset(), to: first };
-        let may_skip = log.config().cleanup_delete && partition.tier().is_none();
-        if missing.is_empty()
-            || !may_skip
-            || partition.check_leader(None).is_err()
-            || !log.has_current_settings().await
-        {
-            return;
+        if missing.is_empty() || !log.has_current_settings().await {
+            return Outcome::Inconclusive;
         }
 
         // ORDER: the loss is stored first, because the log no longer shows it once the log start offset has
@@ -98,6 +65,7 @@ impl Replicas {
                 )
             }
         }
+        Outcome::Inconclusive
     }
 
     /// Gives up the damaged records within `offsets` at the request of the operator `who`, so that consumers

@@ -19,10 +19,10 @@ use ketcd_replication::{LossesSnapshot, Partition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::PACE;
 use super::other_disks::OtherDisks;
 use crate::context::partitions::PartitionId;
 use crate::replicas::Replicas;
+use ketcd_replication::lifecycle::PACE;
 
 /// The range by which an operator accepts a loss whose offsets are unknown.
 const UNKNOWN_OFFSETS: Range<i64> = 0..0;
@@ -145,7 +145,7 @@ impl Replicas {
     }
 
     /// Returns this broker's replica of a partition, if the broker hosts the partition.
-    pub(super) fn held(&self, (topic, index): PartitionId) -> Option<Arc<Partition>> {
+    pub(in crate::replicas) fn held(&self, (topic, index): PartitionId) -> Option<Arc<Partition>> {
         self.cx.partitions.topic_by_id(topic)?.partition(index).cloned()
     }
 

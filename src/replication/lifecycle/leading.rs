@@ -1,0 +1,42 @@
+//! Decides what a leader does about its holes, which are the damaged or missing ranges of its log (rule S9).
+//!
+//! A leader cannot fetch records again, so it hands the leadership over to a better replica if there is any.
+//! If no replica has the files of the oldest segments, the leader moves the log start offset past them. Other
+//! records that no replica has are given up only when an operator asks for that.
+
+use ketcd_base::types::Offset;
+use ketcd_client::reports::ReplicaHoles;
+use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
+
+use super::{Condition, Job};
+use crate::election::{self, LeaderTransfer};
+use crate::holes::{self, Others};
+
+/// Returns the next job of a leader with the holes `own`, given the holes of the other replicas.
+pub(super) fn decide(condition: &Condition<'_>, own: &ReplicaHoles, others: &Others) -> Option<Job> {
+    if let Some(change) = hand_over(condition, own, others) {
+        return Some(Job::HandOver(Box::new(change)));
+    }
+
+    // An operator has probably deleted the oldest files to free space. A topic that is only compacted still
+    // needs its old records, and the bucket may have those of a tiered topic.
+    let may_skip = condition.leads && condition.config.cleanup_delete && !condition.is_tiered;
+    let first = holes::first_with_file(own, others).and_then(Offset::new)?;
+    may_skip.then_some(Job::SkipMissingFiles { first })
+}
+
+/// Returns the change that gives the leadership to the best replica that can take it. A draining broker takes
+/// it only if no other broker can.
+fn hand_over(condition: &Condition<'_>, own: &ReplicaHoles, others: &Others) -> Option<PartitionChange> {
+    let Condition { at, me, rules, .. } = *condition;
+    at.found().filter(|(_, state)| state.leader == Some(me))?;
+
+    let sender = Precondition::BrokerEpochCurrent(me);
+    let min_insync_replicas = rules.min_insync_replicas;
+    let why = &format!("broker {} has damaged records", me.id);
+    let better = holes::better_leaders(own, others).into_iter();
+    let mut transfers =
+        better.map(|to| LeaderTransfer { to, sender, leaving: None, min_insync_replicas, why });
+    let usual = transfers.clone().find_map(|transfer| election::hand_over(at, transfer));
+    usual.or_else(|| transfers.find_map(|transfer| election::hand_over_to_draining(at, transfer)))
+}
