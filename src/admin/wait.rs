@@ -2,22 +2,21 @@
 
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Backoff, Clock};
 
 use super::error::{Error, ErrorKind, Outcome};
 
-/// The first pause between two attempts. Each is twice as long as the one before, up to the longest.
-const PAUSE_MIN: Duration = Duration::from_millis(20);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses between two attempts.
+const BACKOFF: Backoff = Backoff::from_millis(20, 500);
 
 /// Repeats `attempt` for at most `limit` while it fails with a temporary error or, if there is a limit, with
 /// an unreachable broker.
 pub async fn retry<T>(limit: Option<Duration>, mut attempt: impl AsyncFnMut() -> Outcome<T>) -> Outcome<T> {
-    let mut backoff = Backoff::start(limit);
+    let mut attempts = Attempts::start(limit);
     loop {
         match attempt().await {
             Ok(result) => return Ok(result),
-            Err(error) => backoff.pause_after(error).await?,
+            Err(error) => attempts.pause_after(error).await?,
         }
     }
 }
@@ -36,15 +35,15 @@ pub async fn retry_with_failover<T>(
 }
 
 /// The part of [`retry`] that is compiled once for all its callers.
-struct Backoff {
+struct Attempts {
     limit: Option<Duration>,
     begun: Duration,
-    pause: Duration,
+    failures: u32,
 }
 
-impl Backoff {
+impl Attempts {
     fn start(limit: Option<Duration>) -> Self {
-        Self { limit, begun: Clock::system().elapsed(), pause: PAUSE_MIN }
+        Self { limit, begun: Clock::system().elapsed(), failures: 0 }
     }
 
     /// Waits until the next attempt. Returns the error if there is to be none.
@@ -56,8 +55,8 @@ impl Backoff {
             return Err(error);
         }
 
-        tokio::time::sleep(self.pause).await;
-        self.pause = (self.pause * 2).min(PAUSE_MAX);
+        self.failures += 1;
+        tokio::time::sleep(BACKOFF.after(self.failures)).await;
         Ok(())
     }
 }

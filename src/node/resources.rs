@@ -13,7 +13,7 @@ use base64::engine::general_purpose::STANDARD;
 use ketcd_admin::Outcome;
 use ketcd_admin::client::Cluster;
 use ketcd_admin::topic::retention::{self, Omission};
-use ketcd_base::types::task;
+use ketcd_base::types::{Backoff, task};
 use ketcd_base::{info, warn};
 use ketcd_broker::Broker;
 use ketcd_broker::admin::configs::entries;
@@ -40,9 +40,10 @@ const TRIED: &str = "tried";
 const LEFT: &str = "left";
 /// The digest of files that are applied completely. Earlier versions have only this entry.
 const DIGEST: &str = "digest";
-/// Interval between two readings of the folder, and the longest one while changes fail.
+/// Interval between two readings of the folder.
 const PAUSE: Duration = Duration::from_secs(1);
-const PAUSE_MAX: Duration = Duration::from_secs(16);
+/// The intervals between two readings while changes fail.
+const BACKOFF: Backoff = Backoff::from_millis(2_000, 16_000);
 /// Time limit of each change.
 const TIMEOUT: Duration = Duration::from_secs(30);
 
@@ -141,7 +142,7 @@ pub async fn follow(broker: Arc<Broker>, folder: PathBuf, stop: CancellationToke
 
 async fn rounds(broker: &Arc<Broker>, folder: &Path) {
     let mut known = ApplyState::default();
-    let mut pause = PAUSE;
+    let mut failures = 0;
     loop {
         let applied = if broker.cx.is_acting_controller() {
             round(broker, folder, &mut known).await
@@ -150,12 +151,12 @@ async fn rounds(broker: &Arc<Broker>, folder: &Path) {
             Ok(())
         };
 
-        pause = if applied.is_ok() { PAUSE } else { PAUSE_MAX.min(pause * 2) };
+        failures = if applied.is_ok() { 0 } else { failures + 1 };
         broker
             .cx
             .health
             .set(ProblemKind::ResourcesNotApplied, applied.err().map(|left| left.problem(folder)));
-        tokio::time::sleep(pause).await;
+        tokio::time::sleep(BACKOFF.after(failures).max(PAUSE)).await;
     }
 }
 

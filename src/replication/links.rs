@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{Backoff, BrokerId};
 pub use ketcd_client::reports::LinkState;
 
 /// How long a link must work after its first failure before it is up again, as a multiple of the link's
@@ -44,8 +44,8 @@ pub struct Link {
     own_since: Duration,
     /// The state that the other end has reported last.
     reported: LinkState,
-    /// How long the link must work after a failure before it is up again.
-    pause: Duration,
+    /// How often the link has failed while it was up, since it was last up for a long time.
+    failures: u32,
     up_until: Duration,
     broken_at: Duration,
     responded_at: Option<Duration>,
@@ -72,8 +72,9 @@ impl Link {
         self.own
     }
 
-    pub const fn pause(&self) -> Duration {
-        self.pause
+    /// Returns how long the link must work after a failure before it is up again.
+    pub fn pause(&self) -> Duration {
+        Backoff::new(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE).after(self.failures)
     }
 
     /// Returns when the link was last up. The value has a meaning only while the link is not up.
@@ -140,7 +141,7 @@ impl Link {
     /// Notes that the other broker has responded to a probe, and that it sees the link in the state
     /// `reported`.
     pub fn responded(&mut self, reported: LinkState, now: Duration) {
-        let has_paused = now.saturating_sub(self.own_since) >= self.pause;
+        let has_paused = now.saturating_sub(self.own_since) >= self.pause();
         let own = match self.own {
             // A broker that has never responded before was still starting, so its link needs no pause.
             LinkState::Broken if self.responded_at.is_none() => LinkState::Up,
@@ -156,9 +157,9 @@ impl Link {
     pub fn failed(&mut self, now: Duration) {
         if self.own == LinkState::Up && self.responded_at.is_some() {
             if now.saturating_sub(self.own_since) >= self.timeout * FORGOTTEN_AFTER {
-                self.pause = Duration::ZERO;
+                self.failures = 0;
             }
-            self.pause = (self.pause * 2).clamp(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE);
+            self.failures += 1;
         }
         self.change(LinkState::Broken, self.reported, now);
     }

@@ -12,6 +12,7 @@
 //! | [`ids`], [`names`], [`location`] | ids, offsets and epochs; names of topics; where a broker runs |
 //! | [`task`], [`maybe_future`] | starting tasks; a result that may be ready immediately |
 //! | [`memory`], [`quota`], [`throttle`] | limits of memory and of rates |
+//! | [`retry`] | the pauses between the attempts of an operation that fails |
 //! | [`text`], [`words`] | untrusted text, numbers and lists in messages |
 //! | [`pattern`] | Kafka's regular expressions, translated for the `regex` crate |
 //! | [`checksum`] | CRC-32C, and text files with a checksum |
@@ -33,6 +34,7 @@ pub mod names;
 pub mod pattern;
 pub mod quota;
 pub mod random;
+pub mod retry;
 pub mod task;
 pub mod text;
 pub mod throttle;
@@ -47,4 +49,5 @@ pub use ids::{
 pub use location::Location;
 pub use maybe_future::MaybeFuture;
 pub use names::{InvalidTopicName, TopicName, TopicPartition};
+pub use retry::Backoff;
 pub use text::shortened;

@@ -3,7 +3,7 @@
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
-use ketcd_base::types::TopicId;
+use ketcd_base::types::{Backoff, TopicId};
 use ketcd_base::warn;
 use ketcd_coordinator::group::command::{Command, Name, StateChange};
 use ketcd_coordinator::runtime::{AnyCoordinator, IntoCommand};
@@ -25,9 +25,8 @@ use crate::requests::elements::each;
 /// wait.
 const RESPONSE_TIMEOUT: Duration = Duration::from_secs(15);
 
-/// Pause before a request is repeated. It doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(5);
-const PAUSE_MAX: Duration = Duration::from_millis(200);
+/// The pauses before a request is repeated.
+const BACKOFF: Backoff = Backoff::from_millis(5, 200);
 
 /// A [`PartitionRequest`] that the share coordinator of this broker handles.
 pub trait StateRequest: PartitionRequest {
@@ -98,10 +97,10 @@ impl ShareGroups {
     /// [`RESPONSE_TIMEOUT`] has passed or this broker stops.
     async fn ask_with_retries<Q: StateRequest>(&self, key: &ShareKey, request: Q) -> Q::Response {
         let deadline = tokio::time::Instant::now() + RESPONSE_TIMEOUT;
-        let mut pause = PAUSE;
+        let mut failures = 0;
         let mut state = StateId::default();
         loop {
-            let is_retry = pause > PAUSE;
+            let is_retry = failures > 0;
             let response = self.ask_once(key, request.clone(), &mut state, is_retry).await;
             if Q::error(&response) == OTHER_STATE {
                 continue;
@@ -112,8 +111,8 @@ impl ShareGroups {
                 return response;
             }
 
-            tokio::time::sleep(pause).await;
-            pause = (pause * 2).min(PAUSE_MAX);
+            failures += 1;
+            tokio::time::sleep(BACKOFF.after(failures)).await;
         }
     }
 

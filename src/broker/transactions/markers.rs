@@ -9,8 +9,8 @@ use std::sync::{Arc, Weak};
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ketcd_base::types::BrokerId;
 use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
+use ketcd_base::types::{Backoff, BrokerId};
 use ketcd_base::{debug, warn};
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_coordinator::group::OFFSETS_TOPIC;
@@ -33,9 +33,8 @@ use crate::errors::of_partition;
 use crate::peers::BrokerRequest;
 use crate::requests::elements::each;
 
-/// Pause before markers that could not be written are tried again. It doubles up to [`PAUSE_MAX`].
-const PAUSE: Duration = Duration::from_millis(10);
-const PAUSE_MAX: Duration = Duration::from_millis(500);
+/// The pauses before markers that could not be written are tried again.
+const BACKOFF: Backoff = Backoff::from_millis(10, 500);
 /// How long a marker may wait for the replicas. After that it is written again, so a shorter time would never
 /// end with slow replicas.
 const COMMIT_TIMEOUT: Duration = Duration::from_secs(30);
@@ -47,7 +46,7 @@ const NEW_EPOCH_VERSION: i8 = 2;
 /// Runs the task of a coordinator until every partition has its marker, or is deleted.
 pub(crate) async fn write_all(transactions: Weak<Transactions>, task: WriteMarkers) -> Command {
     let mut missing = task.partitions.clone();
-    let mut pause = PAUSE;
+    let mut failures = 0;
     loop {
         let Some(running) = transactions.upgrade() else { return std::future::pending().await };
         missing = running.write_markers(&task, &missing).await;
@@ -55,8 +54,8 @@ pub(crate) async fn write_all(transactions: Weak<Transactions>, task: WriteMarke
         if missing.is_empty() {
             return Command::MarkersWritten(task);
         }
-        tokio::time::sleep(pause).await;
-        pause = (pause * 2).min(PAUSE_MAX);
+        failures += 1;
+        tokio::time::sleep(BACKOFF.after(failures)).await;
     }
 }
 

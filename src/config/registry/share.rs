@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use jiff::{SignedDuration, Span, SpanRelativeTo};
-use ketcd_base::types::Millis;
+use ketcd_base::types::{Backoff, Millis};
 
 use super::groups::Range;
 use super::table::keys;
@@ -113,8 +113,10 @@ pub struct DeliveryRules {
 impl DeliveryRules {
     /// The pause of a record after this many deliveries.
     pub fn pause_ms(&self, deliveries: i16) -> Millis {
-        let doubled = self.backoff_ms.saturating_mul(1 << (deliveries - 1).clamp(0, 62));
-        doubled.min(self.backoff_max_ms.max(self.backoff_ms))
+        let longest_ms = self.backoff_max_ms.max(self.backoff_ms);
+        let backoff = Backoff::from_millis(self.backoff_ms.unsigned_abs(), longest_ms.unsigned_abs());
+        let pause = backoff.after(deliveries.max(1).unsigned_abs().into());
+        Millis::try_from(pause.as_millis()).unwrap_or(longest_ms)
     }
 }
 

@@ -23,7 +23,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ketcd_base::types::random;
+use ketcd_base::types::{Backoff, random};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
@@ -40,6 +40,8 @@ const VISIBLE_TIMEOUT: Duration = Duration::from_secs(10);
 /// How often a change is tried while its key stays the same, but something else that it relies on changes or
 /// is missing.
 const ATTEMPTS: u32 = 30;
+/// The longest pauses between those attempts. A change waits for a random part of them.
+const BACKOFF: Backoff = Backoff::from_millis(4, 128);
 /// How often, and at which interval, a key is read after a lost response.
 const READ_BACK: (u32, Duration) = (4, Duration::from_millis(150));
 
@@ -218,7 +220,7 @@ impl EtcdContext {
 
     /// A short pause before the next attempt, longer after each conflict.
     async fn back_off(&self, attempt: u32) {
-        let most_ms = 2_u64 << attempt.min(6);
+        let most_ms = u64::try_from(BACKOFF.after(attempt).as_millis()).unwrap_or(u64::MAX);
         tokio::time::sleep(Duration::from_millis(random::below(most_ms))).await;
     }
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use etcd_client::Channel;
 use hyper::header::HeaderValue;
-use ketcd_base::types::task;
+use ketcd_base::types::{Backoff, task};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::time::{Instant, sleep, timeout};
@@ -22,9 +22,8 @@ use crate::options::{ConnectionOptions, Password};
 
 /// Maximum wait for the response to a login. On a dead connection, the pings end it earlier.
 const LOGIN_TIMEOUT: Duration = Duration::from_secs(60);
-/// The pause after the second failure in a row. It doubles with each further one.
-const FIRST_PAUSE: Duration = Duration::from_millis(500);
-const PAUSE_MAX: Duration = Duration::from_secs(8);
+/// The pauses after the second failure in a row, and after each further one.
+const BACKOFF: Backoff = Backoff::from_millis(500, 8_000);
 
 /// What a call shows to etcd.
 #[derive(Clone, PartialEq, Eq)]
@@ -179,8 +178,7 @@ impl Login {
 
 /// The first failure has no pause, so that its call can try the next member.
 fn pause_after(failures: u32) -> Duration {
-    let Some(doublings) = failures.checked_sub(2) else { return Duration::ZERO };
-    FIRST_PAUSE.saturating_mul(2_u32.saturating_pow(doublings)).min(PAUSE_MAX)
+    BACKOFF.after(failures.saturating_sub(1))
 }
 
 #[cfg(test)]

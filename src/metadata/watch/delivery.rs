@@ -4,6 +4,7 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::Backoff;
 use tokio::time::{Instant, sleep};
 
 use super::RETRY;
@@ -16,8 +17,8 @@ use crate::keys::Key;
 
 /// How long a watch may deliver nothing new although etcd has newer revisions.
 const SILENCE_MAX: Duration = Duration::from_secs(3);
-/// How often that time doubles while one watch after the other fails.
-const DOUBLINGS_MAX: u32 = 3;
+/// How that time grows while one watch after the other fails.
+const SILENCE_BACKOFF: Backoff = Backoff::new(SILENCE_MAX, Duration::from_secs(24));
 /// How long a watch is quiet before etcd is asked for its revision. The read takes the place of the
 /// connection's ping.
 pub(super) const QUIET_MAX: Duration = Duration::from_secs(5);
@@ -25,7 +26,7 @@ pub(super) const QUIET_MAX: Duration = Duration::from_secs(5);
 /// The limit for [`Delivery::is_stuck`]. It grows with the failures, because the missing events may be too
 /// many for a slow link.
 pub(super) fn silence_limit(response_time: Duration, failures: u32) -> Duration {
-    SILENCE_MAX * 2_u32.pow(failures.min(DOUBLINGS_MAX)) + response_time
+    SILENCE_BACKOFF.after(failures.saturating_add(1)) + response_time
 }
 
 /// Asks for etcd's revision on the connection of a watch; `None` if etcd refuses to tell.

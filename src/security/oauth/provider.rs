@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::Backoff;
+
 use super::{KeySet, TokenVerifier};
 use crate::http::{FetchError, HttpClient};
 use crate::tls::TlsSettings;
@@ -38,14 +40,18 @@ impl KeyProvider {
 
     /// Requests the keys, and tries again after failures that may be temporary.
     pub async fn first_keys(&self) -> Result<KeySet, FetchError> {
-        let mut pause = self.backoff.max(Duration::from_millis(1));
+        let backoff = Backoff::new(self.backoff.max(Duration::from_millis(1)), self.backoff_max);
         let mut left = self.backoff_max;
+        let mut failures = 0;
         loop {
             match self.keys().await {
-                Err(FetchError::Temporary(_)) if !left.is_zero() => tokio::time::sleep(pause.min(left)).await,
+                Err(FetchError::Temporary(_)) if !left.is_zero() => failures += 1,
                 result => return result,
             }
-            (pause, left) = (pause.saturating_mul(2), left.saturating_sub(pause));
+
+            let pause = backoff.after(failures).min(left);
+            tokio::time::sleep(pause).await;
+            left -= pause;
         }
     }
 

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{LeaderEpoch, TopicId};
+use ketcd_base::types::{Backoff, LeaderEpoch, TopicId};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
 use ketcd_replication::election::{self, Ballot, ElectionRules};
@@ -30,6 +30,8 @@ const UNKNOWN_RETRY: Duration = Duration::from_millis(200);
 const NOT_SENT_RETRY: Duration = Duration::from_millis(500);
 /// Pause after a ballot was sent or won, in case no image shows the outcome.
 const OUTCOME_RETRY: Duration = Duration::from_secs(5);
+/// The longest pauses after rejected ballots. A candidate waits for a random part of them.
+const CONFLICT_BACKOFF: Backoff = Backoff::from_millis(20, 640);
 /// Most ballots of one batch. The next batch uses the newest image.
 pub(super) const BALLOTS_MAX: usize = 2_048;
 /// Topics that are examined before the first ballots, if all must be.
@@ -215,7 +217,7 @@ impl LeaderlessPartitions {
             PartitionOutcome::Written(_) => OUTCOME_RETRY,
             PartitionOutcome::Rejected => {
                 partition.losses = partition.losses.saturating_add(1);
-                conflict_pause(partition.losses).mul_f64(chance.clamp(0.0, 1.0))
+                CONFLICT_BACKOFF.after(partition.losses).mul_f64(chance.clamp(0.0, 1.0))
             }
             PartitionOutcome::Unknown { .. } => UNKNOWN_RETRY,
             PartitionOutcome::NotSent(_) => NOT_SENT_RETRY,
@@ -228,9 +230,4 @@ impl LeaderlessPartitions {
 /// How long a candidate of `rank` waits for those ahead of it.
 fn rank_delay(rank: usize) -> Duration {
     RANK_STEP.saturating_mul(u32::try_from(rank).unwrap_or(u32::MAX))
-}
-
-/// Longest pause after this many losses: 20 ms, doubling to 640 ms.
-fn conflict_pause(losses: u32) -> Duration {
-    Duration::from_millis(10_u64 << losses.min(6))
 }

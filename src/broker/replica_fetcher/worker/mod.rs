@@ -21,7 +21,7 @@ use std::time::Duration;
 
 use foldhash::HashMap;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{Backoff, BrokerId};
 use ketcd_base::{debug, info, warn};
 use ketcd_client::ClientError;
 use ketcd_client::replica_fetch::ReplicaConnection;
@@ -41,6 +41,8 @@ use crate::context::partitions::PartitionId;
 
 /// The first pause after a failure; it doubles up to `replica.fetch.backoff.ms`.
 const FIRST_PAUSE: Duration = Duration::from_millis(10);
+/// The pause stops doubling after this many failures, at 11 minutes, even if that setting allows more.
+const FAILURES_MAX: u32 = 17;
 /// Time limit for opening a connection.
 const CONNECT_MAX: Duration = Duration::from_secs(2);
 /// An idle leader gets at least this many fetches within `replica.lag.time.max.ms`, so that this replica
@@ -182,8 +184,7 @@ impl Worker {
 
     /// The pause after this number of failures in a row.
     fn backoff(&self, failures: u32) -> Duration {
-        let doublings = failures.saturating_sub(1).min(16);
-        FIRST_PAUSE.saturating_mul(1 << doublings).min(self.shared.config.fetch_backoff)
+        Backoff::new(FIRST_PAUSE, self.shared.config.fetch_backoff).after(failures.min(FAILURES_MAX))
     }
 
     /// Waits. Returns early if the leader's address changes, if a partition starts a leader epoch (the leader
