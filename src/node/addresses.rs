@@ -5,17 +5,15 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use anyhow::Context as _;
-use ketcd_base::info;
 use ketcd_base::net::{self, ConnectError};
-use ketcd_base::types::task;
+use ketcd_base::types::{Failing, task};
+use ketcd_base::{info, warn};
 use ketcd_broker::context::BrokerContext;
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_config::{AdvertisedListener, BrokerConfig};
 use ketcd_metadata::image::Endpoint;
 use ketcd_server::BoundListener;
 use tokio_util::sync::CancellationToken;
-
-use super::last_error::LastError;
 
 /// Interval between two reads of the files in `advertised.listeners`. Kubernetes itself takes up to a minute
 /// to update a mounted file.
@@ -50,10 +48,17 @@ pub async fn follow_files(cx: Arc<BrokerContext>, listeners: Vec<BoundListener>,
         return;
     }
     let mut registered = endpoints(cx.broker_config(), &cx.broker_config().advertised_listeners, &listeners);
-    let mut last_error = LastError::default();
+    let mut failing = Failing::default();
     while stop.run_until_cancelled(tokio::time::sleep(POLL_INTERVAL)).await.is_some() {
-        let updated = update(&cx, &listeners, &mut registered).await;
-        last_error.note(updated, "advertised.listeners are unchanged");
+        let Err(error) = update(&cx, &listeners, &mut registered).await else {
+            failing.end();
+            continue;
+        };
+
+        let error = format!("{error:#}");
+        if failing.note(error.clone(), cx.clock.elapsed()) {
+            warn!(target: "ketcd::node::last_error", %error, "advertised.listeners are unchanged");
+        }
     }
 }
 

@@ -85,7 +85,6 @@ mod adoption;
 mod bucket_check;
 mod certificates;
 mod health;
-mod last_error;
 mod metrics;
 pub mod options;
 mod passwords;

@@ -12,7 +12,7 @@
 //! | [`ids`], [`names`], [`location`] | ids, offsets and epochs; names of topics; where a broker runs |
 //! | [`task`], [`maybe_future`] | starting tasks; a result that may be ready immediately |
 //! | [`memory`], [`quota`], [`throttle`] | limits of memory and of rates |
-//! | [`retry`] | the pauses between the attempts of an operation that fails |
+//! | [`retry`] | an operation that fails: the pauses between its attempts; since when and why |
 //! | [`text`], [`words`] | untrusted text, numbers and lists in messages |
 //! | [`pattern`] | Kafka's regular expressions, translated for the `regex` crate |
 //! | [`checksum`] | CRC-32C, and text files with a checksum |
@@ -49,5 +49,5 @@ pub use ids::{
 pub use location::Location;
 pub use maybe_future::MaybeFuture;
 pub use names::{InvalidTopicName, TopicName, TopicPartition};
-pub use retry::Backoff;
+pub use retry::{Backoff, Failing};
 pub use text::shortened;

@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use ketcd_base::types::Failing;
 use tokio::time::Instant;
 
 use crate::context::partitions::PartitionId;
@@ -11,13 +12,13 @@ use crate::context::partitions::PartitionId;
 #[derive(Default)]
 pub(super) struct Failures {
     /// The failure of the connection to the leader.
-    connection: Option<LastingFailure>,
-    partitions: BTreeMap<PartitionId, LastingFailure>,
+    connection: Failing<FailureReport, Instant>,
+    partitions: BTreeMap<PartitionId, Failing<FailureReport, Instant>>,
 }
 
-#[derive(Debug, Clone)]
-pub struct LastingFailure {
-    since: Instant,
+/// Why some partitions cannot be fetched, and what an operator can do about it.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct FailureReport {
     /// How many partitions are not fetched because of it.
     pub partitions: usize,
     /// The last cause.
@@ -28,19 +29,19 @@ pub struct LastingFailure {
 impl Failures {
     /// Returns for how long connections have failed.
     pub fn connection_failed(&mut self, partitions: usize, cause: String) -> Duration {
-        let since = self.connection.as_ref().map_or_else(tokio::time::Instant::now, |failure| failure.since);
+        let now = Instant::now();
         let repair = "check that broker, the network, and the settings of the inter-broker listener";
-        self.connection = Some(LastingFailure { since, partitions, cause, repair });
-        since.elapsed()
+        self.connection.note(FailureReport { partitions, cause, repair }, now);
+        self.connection.lasted(now)
     }
 
     pub fn forget_connection(&mut self) {
-        self.connection = None;
+        self.connection.end();
     }
 
     pub fn partition_failed(&mut self, key: PartitionId, cause: String, repair: &'static str) {
-        let since = self.partitions.get(&key).map_or_else(tokio::time::Instant::now, |failure| failure.since);
-        self.partitions.insert(key, LastingFailure { since, partitions: 1, cause, repair });
+        let failure = FailureReport { partitions: 1, cause, repair };
+        self.partitions.entry(key).or_default().note(failure, Instant::now());
     }
 
     pub fn forget_partition(&mut self, key: PartitionId) {
@@ -53,13 +54,11 @@ impl Failures {
 
     /// The failures that began at least `time` ago. A failed connection counts as one failure for all of its
     /// partitions.
-    pub fn lasting(&self, time: Duration) -> Vec<LastingFailure> {
-        let lasts = |failure: &LastingFailure| failure.since.elapsed() >= time;
-        if let Some(connection) = &self.connection
-            && lasts(connection)
-        {
+    pub fn lasting(&self, time: Duration) -> Vec<FailureReport> {
+        let now = Instant::now();
+        if let Some(connection) = self.connection.lasting_cause(time, now) {
             return vec![connection.clone()];
         }
-        self.partitions.values().filter(|failure| lasts(failure)).cloned().collect()
+        self.partitions.values().filter_map(|failing| failing.lasting_cause(time, now)).cloned().collect()
     }
 }

@@ -12,7 +12,7 @@ use tokio::sync::Notify;
 use tokio::sync::futures::Notified;
 
 use super::Followed;
-use super::failures::{Failures, LastingFailure};
+use super::failures::{FailureReport, Failures};
 use super::progress::WorkerKind;
 use crate::context::partitions::PartitionId;
 
@@ -102,7 +102,7 @@ impl Inbox {
         self.of(kind).failures.lock()
     }
 
-    pub fn lasting_failures(&self, time: Duration) -> Vec<LastingFailure> {
+    pub fn lasting_failures(&self, time: Duration) -> Vec<FailureReport> {
         WorkerKind::ALL.map(|kind| self.failures(kind).lasting(time)).concat()
     }
 }

@@ -33,7 +33,7 @@ use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
 use tokio::time::Instant;
 
-use self::failures::LastingFailure;
+use self::failures::FailureReport;
 use self::inbox::Inbox;
 use self::progress::{Progress, WorkerKind};
 use self::worker::Worker;
@@ -246,7 +246,7 @@ impl Fetchers {
     }
 
     /// The failures that have lasted for at least `time`.
-    pub fn failures(&self, time: Duration) -> Vec<LastingFailure> {
+    pub fn failures(&self, time: Duration) -> Vec<FailureReport> {
         self.state.lock().workers.values().flat_map(|inbox| inbox.lasting_failures(time)).collect()
     }
 

@@ -2,6 +2,7 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::retry::{Failing, Failure};
 use ketcd_base::types::shortened;
 use ketcd_base::types::words::count_with_first;
 use ketcd_client::reports::{Message, Problem, ProblemKind};
@@ -22,35 +23,38 @@ const GROUP_CHARS_MAX: usize = 200;
 
 /// The failed attempts since the last success.
 #[derive(Default)]
-pub(super) struct Failures(Mutex<Option<Failing>>);
-
-struct Failing {
-    first: Duration,
-    last: Duration,
-    cause: String,
-}
+pub(super) struct Failures(Mutex<Failing<String>>);
 
 impl Failures {
-    /// Returns the pause before the next attempt.
+    /// Notes a failed attempt, and returns the pause before the next one.
     pub fn add(&self, now: Duration, cause: String) -> Duration {
         let mut failing = self.0.lock();
-        let first = failing.take().filter(|it| now < it.last + FORGOTTEN_AFTER).map_or(now, |it| it.first);
-        *failing = Some(Failing { first, last: now, cause });
-        now.saturating_sub(first).clamp(PAUSE_MIN, PAUSE_MAX)
+        if failing.current().is_some_and(|failure| is_forgotten(failure, now)) {
+            failing.end();
+        }
+
+        failing.note(cause, now);
+        failing.lasted(now).clamp(PAUSE_MIN, PAUSE_MAX)
     }
 
     pub fn end(&self) {
-        *self.0.lock() = None;
+        self.0.lock().end();
     }
 
     pub fn are_any(&self) -> bool {
-        self.0.lock().is_some()
+        self.0.lock().current().is_some()
     }
 
+    /// Returns the latest cause, if attempts have failed for [`LASTING`] and still do.
     pub fn lasting_cause(&self, now: Duration) -> Option<String> {
-        let is_lasting = |it: &&Failing| it.last >= it.first + LASTING && now < it.last + FORGOTTEN_AFTER;
-        self.0.lock().as_ref().filter(is_lasting).map(|it| it.cause.clone())
+        let failing = self.0.lock();
+        let failure = failing.current().filter(|failure| !is_forgotten(failure, now))?;
+        failing.lasting_cause(LASTING, failure.latest).cloned()
     }
+}
+
+fn is_forgotten(failure: &Failure<String>, now: Duration) -> bool {
+    now >= failure.latest + FORGOTTEN_AFTER
 }
 
 /// Share partitions with the same kind of lasting failure.

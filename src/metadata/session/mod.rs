@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerEpoch, BrokerId, Clock, ControllerEpoch};
+use ketcd_base::types::{BrokerEpoch, BrokerId, Clock, ControllerEpoch, Failing};
 use ketcd_base::{error, info, warn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -84,7 +84,7 @@ pub(super) struct Session {
     /// Epoch of a registration that is gone from etcd. Overrides every renewal of its lease.
     lost_epoch: AtomicI64,
     outages: Mutex<Outages>,
-    registration_error: Mutex<Option<MetadataError>>,
+    registration_failure: Mutex<Failing<MetadataError>>,
     refusal: Mutex<Option<MetadataError>>,
     refused: AtomicBool,
     /// Wakes the feed after each refusal: only the feed can prove that etcd again has the state that this
@@ -158,7 +158,7 @@ impl Session {
     /// Stores a new registration.
     fn registered(&self, broker: BrokerId, epoch: BrokerEpoch, lease: i64, deadline: Duration) {
         self.broker.get_or_init(|| broker);
-        *self.registration_error.lock() = None;
+        self.registration_failure.lock().end();
         self.candidacy.store(0, Ordering::Release);
         self.lease.store(lease, Ordering::Release);
         self.epoch.store(epoch.get(), Ordering::Release);
@@ -169,10 +169,8 @@ impl Session {
     }
 
     fn note_failed_registration(&self, error: MetadataError) {
-        let mut known = self.registration_error.lock();
-        if known.as_ref() != Some(&error) {
+        if self.registration_failure.lock().note(error.clone(), self.clock.elapsed()) {
             error!(%error, "cannot register again, this broker stays fenced");
-            *known = Some(error);
         }
     }
 
@@ -353,7 +351,7 @@ impl Session {
 
     pub fn state(&self, image: &ClusterImage) -> SessionState {
         let refusal = self.refusal.lock().as_ref().map(ToString::to_string);
-        let registration_error = self.registration_error.lock().clone();
+        let registration_error = self.registration_failure.lock().cause().cloned();
         let outages = self.outages.lock();
         let outage = outages.current(self.clock.elapsed());
         SessionState {

@@ -9,8 +9,8 @@ use ketcd_admin::client::incomplete::may_pass;
 use ketcd_admin::client::no_leader;
 use ketcd_admin::client::offsets::ByPartition;
 use ketcd_admin::prelude::*;
-use ketcd_base::types::Millis;
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop};
+use ketcd_base::types::{Failing, Millis};
 
 use super::cursor::Cursor;
 use super::job::{Ending, Job, Route, SharedTopic};
@@ -141,9 +141,8 @@ impl TopicCopy {
     /// Returns one problem for all partitions of `topic` whose failure has lasted until `now`.
     pub fn problem(&self, topic: &str, now: Duration) -> Option<Error> {
         let mut failing = self.partitions.iter().filter_map(|(index, copy)| {
-            let Failure { since, error, .. } = copy.failure.as_ref()?;
-            let lasts = now.saturating_sub(*since) >= QUIET_FAILURE;
-            lasts.then_some((index, error))
+            let Cause { error, .. } = copy.failing.lasting_cause(QUIET_FAILURE, now)?;
+            Some((index, error))
         });
         let (first, error) = failing.next()?;
 
@@ -176,15 +175,14 @@ struct PartitionCopy {
     job: Option<Arc<Job>>,
     /// Whether `job` was still running at the last review.
     is_copying: bool,
-    failure: Option<Failure>,
+    failing: Failing<Cause>,
     inspect_at: Duration,
 }
 
-#[derive(Debug)]
-struct Failure {
-    /// When the first of the consecutive failures happened.
-    since: Duration,
-    /// The end of the mirror at the last failure.
+/// Why the copy of a partition has failed.
+#[derive(Debug, PartialEq)]
+struct Cause {
+    /// The end of the mirror at the failure.
     mirror_end: i64,
     error: Error,
 }
@@ -211,7 +209,9 @@ impl PartitionCopy {
         let cursor = job.cursor.lock().clone();
         self.is_copying = ending.is_none();
         let has_got_past = |end| cursor.mirror_end() > end || (cursor.lag() == 0 && ending.is_none());
-        self.failure.take_if(|failure| has_got_past(failure.mirror_end));
+        if self.failing.cause().is_some_and(|cause| has_got_past(cause.mirror_end)) {
+            self.failing.end();
+        }
         let is_resumed = mark.stopped.get(&partition).is_some_and(|stop| has_got_past(stop.mirror_end));
 
         match ending {
@@ -240,14 +240,13 @@ impl PartitionCopy {
     }
 
     fn fail(&mut self, error: Error, now: Duration) {
-        let since = self.failure.as_ref().map_or(now, |failure| failure.since);
         let mirror_end = self.job.as_ref().map_or(0, |job| job.cursor.lock().mirror_end());
-        self.failure = Some(Failure { since, mirror_end, error });
-        self.inspect_at = now + (now.saturating_sub(since) / 2).min(RETRY_PAUSE_MAX);
+        self.failing.note(Cause { mirror_end, error }, now);
+        self.inspect_at = now + (self.failing.lasted(now) / 2).min(RETRY_PAUSE_MAX);
     }
 
     fn stop(&mut self, partition: i32, stop: Stop, mark: &MirrorMark, now: Duration) -> Option<MirrorChange> {
-        self.failure = None;
+        self.failing.end();
         self.inspect_at = now + STOPPED_PAUSE;
         let is_new = mark.stopped.get(&partition) != Some(&stop);
         is_new.then_some(MirrorChange::Stopped { partition, stop })

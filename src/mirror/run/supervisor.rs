@@ -10,7 +10,7 @@ use ketcd_admin::client::incomplete::may_pass;
 use ketcd_admin::client::offsets::{ByPartition, END, Isolation};
 use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::MirrorChange;
-use ketcd_base::types::{Clock, TopicId};
+use ketcd_base::types::{Clock, Failing, TopicId};
 
 use super::copy::{QUIET_FAILURE, TopicCopy};
 use super::job::Ending;
@@ -44,8 +44,8 @@ pub struct Supervisor<'a> {
     copies: BTreeMap<TopicId, TopicCopy>,
     /// The promoted topics that the user was told about.
     promoted: BTreeSet<String>,
-    /// Since when the creation of each missing mirror has failed.
-    creation_failing_since: BTreeMap<String, Duration>,
+    /// The missing mirrors whose creation fails. Each round has the causes anew, so they are not kept.
+    failing_creations: BTreeMap<String, Failing<()>>,
     thorough_round_at: Duration,
     /// Why settings could not be copied since the last thorough round began.
     setting_problems: Vec<Error>,
@@ -68,7 +68,7 @@ impl<'a> Supervisor<'a> {
             clock: Clock::system(),
             copies: BTreeMap::new(),
             promoted: BTreeSet::new(),
-            creation_failing_since: BTreeMap::new(),
+            failing_creations: BTreeMap::new(),
             thorough_round_at: Duration::ZERO,
             setting_problems: Vec::new(),
         }
@@ -138,7 +138,7 @@ impl<'a> Supervisor<'a> {
         let outcomes = created.await?;
 
         let now = self.clock.elapsed();
-        let earlier_failures = std::mem::take(&mut self.creation_failing_since);
+        let mut earlier_failures = std::mem::take(&mut self.failing_creations);
         for (name, outcome) in outcomes {
             match outcome {
                 Ok(()) => {
@@ -146,13 +146,14 @@ impl<'a> Supervisor<'a> {
                     self.reporter.tell(Event::Note(format!("{name}: created the mirror")));
                 }
                 Err(error) => {
+                    let mut failing = earlier_failures.remove(&name).unwrap_or_default();
+                    failing.note((), now);
                     // The partitions of a topic that the source has just created may lack their leaders.
-                    let since = earlier_failures.get(&name).copied().unwrap_or(now);
-                    if now.saturating_sub(since) >= QUIET_FAILURE || !may_pass(&error) {
+                    if failing.lasted(now) >= QUIET_FAILURE || !may_pass(&error) {
                         let cause = format!("{name}: the mirror cannot be created now: {}", error.cause);
                         round.problems.push(Error { cause, ..error });
                     }
-                    self.creation_failing_since.insert(name, since);
+                    self.failing_creations.insert(name, failing);
                 }
             }
         }

@@ -1,0 +1,115 @@
+//! Remembers since when an operation has failed, and why.
+
+use std::ops::Sub;
+use std::time::Duration;
+
+/// Tracks the failures of a repeated operation since its last success. It tells its owner how long they have
+/// lasted, and whether a failure is worth another log line.
+///
+/// It reads no clock. Its owner passes in readings of a monotonic clock, whose type is `Time`.
+#[derive(Debug)]
+pub struct Failing<Cause, Time = Duration>(Option<Failure<Cause, Time>>);
+
+/// The attempts of an operation that have failed in a row.
+#[derive(Debug)]
+pub struct Failure<Cause, Time = Duration> {
+    /// When the first attempt failed.
+    pub since: Time,
+    /// When the latest attempt failed.
+    pub latest: Time,
+    /// Why the latest attempt failed.
+    pub cause: Cause,
+}
+
+impl<Cause, Time> Default for Failing<Cause, Time> {
+    fn default() -> Self {
+        Self(None)
+    }
+}
+
+impl<Cause: PartialEq, Time: Copy + Ord + Sub<Output = Duration>> Failing<Cause, Time> {
+    /// Notes that an attempt has failed. Returns whether that is news: the attempt before it has succeeded,
+    /// or has failed for another cause.
+    pub fn note(&mut self, cause: Cause, now: Time) -> bool {
+        let is_news = self.cause() != Some(&cause);
+        let since = self.current().map_or(now, |failure| failure.since);
+        self.0 = Some(Failure { since, latest: now, cause });
+        is_news
+    }
+
+    /// Forgets the failures, because an attempt has succeeded or the operation is no longer needed.
+    pub fn end(&mut self) {
+        self.0 = None;
+    }
+
+    /// Returns the failure that has not ended yet, if there is one.
+    pub const fn current(&self) -> Option<&Failure<Cause, Time>> {
+        self.0.as_ref()
+    }
+
+    /// Returns why the latest attempt has failed, or `None` if the operation does not fail.
+    pub fn cause(&self) -> Option<&Cause> {
+        self.current().map(|failure| &failure.cause)
+    }
+
+    /// Returns the time from the first failure until `now`, or zero if the operation does not fail.
+    pub fn lasted(&self, now: Time) -> Duration {
+        self.current().map_or(Duration::ZERO, |failure| now.max(failure.since) - failure.since)
+    }
+
+    /// Returns the latest cause, if the operation has failed for at least `time`.
+    pub fn lasting_cause(&self, time: Duration, now: Time) -> Option<&Cause> {
+        self.cause().filter(|_| self.lasted(now) >= time)
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    const fn seconds(count: u64) -> Duration {
+        Duration::from_secs(count)
+    }
+
+    #[test]
+    fn only_a_first_failure_or_another_cause_is_news() {
+        let mut failing = Failing::default();
+        let news = ["full", "full", "gone", "gone", "full"].map(|cause| failing.note(cause, seconds(1)));
+        assert_eq!(news, [true, false, true, false, true]);
+
+        failing.end();
+        assert!(failing.note("full", seconds(2)));
+    }
+
+    #[test]
+    fn failure_lasts_from_its_first_attempt_and_has_the_latest_cause() {
+        let mut failing = Failing::default();
+        failing.note("full", seconds(10));
+        failing.note("gone", seconds(12));
+
+        let Failure { since, latest, cause } = *failing.current().unwrap();
+        assert_eq!((since, latest, cause), (seconds(10), seconds(12), "gone"));
+        assert_eq!(failing.lasted(seconds(15)), seconds(5));
+        assert_eq!(failing.lasting_cause(seconds(5), seconds(14)), None);
+        assert_eq!(failing.lasting_cause(seconds(5), seconds(15)), Some(&"gone"));
+    }
+
+    #[test]
+    fn success_ends_the_failure_and_the_next_one_begins_anew() {
+        let mut failing = Failing::default();
+        failing.note("full", seconds(10));
+        failing.end();
+        assert_eq!(failing.lasted(seconds(20)), Duration::ZERO);
+        assert_eq!(failing.lasting_cause(Duration::ZERO, seconds(20)), None);
+
+        failing.note("full", seconds(30));
+        assert_eq!(failing.lasted(seconds(31)), seconds(1));
+    }
+
+    #[test]
+    fn time_that_another_thread_has_read_before_the_failure_counts_as_zero() {
+        let mut failing = Failing::default();
+        failing.note("full", seconds(10));
+        assert_eq!(failing.lasted(seconds(9)), Duration::ZERO);
+    }
+}
