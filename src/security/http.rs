@@ -221,7 +221,7 @@ async fn read_file(path: &str) -> Result<Vec<u8>, FetchError> {
     let path = Path::new(path).to_owned();
     let read = task::spawn_blocking(move || sys::files::read::small(&path, BYTES_MAX as u64)).await;
     let bytes = read.map_err(FetchError::permanent)?.map_err(FetchError::permanent)?;
-    text_file::decode(bytes).map(String::into_bytes).map_err(FetchError::permanent)
+    text_file::decode(&bytes).map(String::into_bytes).map_err(FetchError::permanent)
 }
 
 enum FetchOutcome {

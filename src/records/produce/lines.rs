@@ -60,11 +60,8 @@ impl<R: BufRead> Iterator for Lines<R> {
 /// A whole text in UTF-8 and without a byte order mark. Bytes without such a mark, or that contradict it,
 /// stay as they are.
 pub(super) fn as_utf_8(bytes: Vec<u8>) -> Vec<u8> {
-    let text = Encoding::for_bom(&bytes).and_then(|(encoding, mark_bytes)| {
-        let text = encoding.decode_without_bom_handling_and_without_replacement(bytes.get(mark_bytes..)?)?;
-        Some(text.into_owned())
-    });
-    text.map_or(bytes, String::into_bytes)
+    let (text, _, is_malformed) = UTF_8.decode(&bytes);
+    if is_malformed { bytes } else { text.into_owned().into_bytes() }
 }
 
 #[cfg(test)]
