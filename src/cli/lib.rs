@@ -58,7 +58,6 @@ pub mod run;
 pub mod security;
 pub mod shell;
 mod signals;
-mod start_error;
 pub mod terminal;
 pub mod topic;
 pub mod txn;

@@ -16,7 +16,8 @@
 //! [`options`] translates the configuration into the options of the other crates. [`health`] and [`metrics`]
 //! provide what the admin port reports. Most other modules are tasks that follow something outside the broker
 //! while it runs: [`certificates`], [`token_keys`], [`passwords`], [`addresses`] and [`resources`]. The head
-//! of the crate `ketcd_broker` lists all tasks.
+//! of the crate `ketcd_broker` lists all tasks. The commands use [`start_error`] to explain why a broker does
+//! not start, and [`stopped`] to reach the files of a broker that does not run.
 //!
 //! Begin reading at [`Node::start`].
 //!
@@ -90,6 +91,8 @@ pub mod options;
 mod passwords;
 mod resources;
 pub mod security;
+pub mod start_error;
+pub mod stopped;
 mod token_keys;
 
 use std::net::SocketAddr;

@@ -16,12 +16,12 @@ use ketcd_metadata::copy::{self, Purpose};
 use ketcd_metadata::inspect::StoredCluster;
 use ketcd_metadata::keys::Keys;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
+use ketcd_node::stopped::lock_to_change;
 use uuid::Uuid;
 
 use super::disks::is_on_same_mount;
 use super::old_directories;
 use super::plan::Plan;
-use crate::log::lock_to_change;
 use crate::prelude::*;
 
 /// The file that a process locks while it uses a directory.

@@ -19,10 +19,10 @@ use ketcd_metadata::keys::{ClusterValue, Keys};
 use ketcd_migration::replicas::Difference;
 use ketcd_node::options::etcd_servers;
 use ketcd_node::security::Security;
+use ketcd_node::start_error::start_error;
 
 use crate::config::refuse;
 use crate::prelude::*;
-use crate::start_error::start_error;
 
 const ENDPOINTS: &str = "etcd.endpoints";
 /// Takes the place of [`ENDPOINTS`] in Kafka's own file. Nothing connects to it.

@@ -10,8 +10,6 @@ pub mod verify;
 
 use std::path::{Path, PathBuf};
 
-use ketcd_base::sys::DirectoryLock;
-use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::read;
 use ketcd_records::segments::index;
 
@@ -27,17 +25,6 @@ commands! {
         /// Remove the damaged batches from the only replica of a partition; changes files only with --execute
         Repair(repair::RepairArgs) => repair::run,
     }
-}
-
-/// Locks a log directory for a command that changes it. Root continues as the user that owns the directory.
-pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {
-    let failed = |error: std::io::Error| Error::cannot_write(directory, &error);
-    continue_as_owner_of(directory).map_err(failed)?;
-    DirectoryLock::take(directory).map_err(failed)?.ok_or_else(|| {
-        Error::failure("a broker or another command uses this data directory")
-            .at(directory.display())
-            .help("stop it first")
-    })
 }
 
 /// Returns the segment files in `path`, sorted by name. `path` may be a single file, a partition's directory,

@@ -5,8 +5,9 @@ use std::path::PathBuf;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_log::{Hole, repair};
+use ketcd_node::stopped::lock_to_change;
 
-use super::{is_segment, lock_to_change};
+use super::is_segment;
 use crate::prelude::*;
 
 /// Options of `ketcd log repair`.

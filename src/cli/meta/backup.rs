@@ -8,8 +8,9 @@ use jiff::Timestamp;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::types::Clock;
-use ketcd_metadata::backup::{Backup, FILE_NAME, changes};
+use ketcd_metadata::backup::{Backup, FILE_NAME};
 use ketcd_metadata::copy;
+use ketcd_node::stopped::read_backup;
 
 use super::etcd::EtcdArgs;
 use crate::prelude::*;
@@ -129,12 +130,6 @@ pub(super) fn file_at(path: &Path) -> Outcome<PathBuf> {
             .help(format!("the last one: {}", newest.display()))
             .help(format!("the last one of another cluster: {}", other.display()))),
     }
-}
-
-pub fn read_backup(path: &Path) -> Outcome<Backup> {
-    let read = changes::read(path).and_then(|read| read.ok_or_else(|| io::ErrorKind::NotFound.into()));
-    let backup = read.map_err(|error| Error::cannot_read(path, &error))?;
-    backup.map_err(|error| Error::failure(error.to_string()).at(path.display()))
 }
 
 /// Cluster, revision, time and size of a backup.

@@ -19,11 +19,11 @@ use ketcd_broker::election::controlled_shutdown;
 use ketcd_config::problem::Severity;
 use ketcd_config::{self as config, Config, ConfigErrors, LoadOptions, Mode, Settings};
 use ketcd_node::Node;
+use ketcd_node::start_error::start_error;
 
 use super::config::{load_options, refuse};
 use super::prelude::*;
 use super::signals::StopSignals;
-pub use super::start_error::start_error;
 
 /// Makes the routes of the web UI, for a broker that is set when it has started. That UI is a higher layer:
 /// it shows the JSON of commands.

@@ -20,11 +20,11 @@ use ketcd_migration::kraft::log::MetadataLog;
 use ketcd_migration::kraft::{KafkaMetadata, import, log as metadata_log};
 use ketcd_migration::replicas::Difference;
 use ketcd_migration::zookeeper::{ZooKeeperCluster, derived_topic_id};
+use ketcd_node::stopped::read_backup;
 use ketcd_records::segments::verify::batches_up_to;
 use serde::Deserialize;
 
 use self::mismatches::{disappeared_logs, logs_without_topic_id, missing_logs, other_topic_id};
-use crate::meta::backup::read_backup;
 use crate::prelude::*;
 
 /// The system that wrote the directories.

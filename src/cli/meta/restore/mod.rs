@@ -18,13 +18,14 @@ use ketcd_metadata::copy::TargetState;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_metadata::inspect::StoredCluster;
 use ketcd_metadata::{MetadataError, has_refused_rollback};
+use ketcd_node::stopped::read_backup;
 use ketcd_tier::Store;
 
 use self::bucket::BucketArgs;
 use self::contents::Contents;
 use self::ownership::OwnershipArgs;
 use self::plan::RestorePlan;
-use super::backup::{describe, file_at, read_backup};
+use super::backup::{describe, file_at};
 use super::etcd::{DEV_CLUSTER, EtcdArgs};
 use crate::prelude::*;
 

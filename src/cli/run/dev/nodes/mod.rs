@@ -19,6 +19,7 @@ use ketcd_base::{info, warn};
 use ketcd_config::{Config, Mode};
 use ketcd_embedded_etcd::{self as embedded_etcd, EmbeddedEtcd, EmbeddedOptions, StartError};
 use ketcd_node::options::embedded_password;
+use ketcd_node::start_error::start_error;
 use tokio::signal::unix::SignalKind;
 
 use self::plan::{NodePlan, Plan, Ports};
@@ -29,7 +30,7 @@ use crate::client::bootstrap::{Bootstrap, Source};
 use crate::client::security::ClientSecurityArgs;
 use crate::config::load_options;
 use crate::prelude::*;
-use crate::run::{checked_settings, load, start_error};
+use crate::run::{checked_settings, load};
 use crate::signals::listen_for;
 
 /// The default directory. It differs from the one of a single node, whose data belongs to another cluster.
