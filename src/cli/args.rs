@@ -4,8 +4,8 @@ use clap::Parser;
 
 use super::security::{acl, quota, user};
 use super::{
-    adopt, apply, cluster, config, doctor, group, log, meta, mirror, perf, run, shell, topic, txn, version,
-    why,
+    adopt, apply, cluster, config, doctor, export_kraft, group, log, meta, mirror, perf, run, shell, topic,
+    txn, version, why,
 };
 use crate::prelude::*;
 
@@ -108,7 +108,7 @@ commands! {
         /// Adopt the logs and the metadata of a stopped Apache Kafka or ketcd cluster
         Adopt(adopt::AdoptArgs) => adopt::run,
         /// Prepare the data directories of a stopped cluster for Apache Kafka
-        ExportKraft(adopt::export::ExportArgs) => adopt::export::run,
+        ExportKraft(export_kraft::ExportArgs) => export_kraft::run,
         /// Show the leader and ISR of a partition, and why they changed last
         Why(why::WhyArgs) => why::run,
         /// Print the completion script of a shell

@@ -7,7 +7,7 @@
 //! |---|---|
 //! | running a broker | [`run`] |
 //! | asking or changing a cluster | [`topic`], [`group`], [`txn`], [`cluster`], [`security`], [`config`], [`apply`], [`why`], [`doctor`], [`perf`], [`mirror`] |
-//! | working on files or on etcd, without a broker | [`log`], [`meta`], [`adopt`] |
+//! | working on files or on etcd, without a broker | [`log`], [`meta`], [`adopt`], [`export_kraft`] |
 //!
 //! The commands that talk to a broker use the plain Kafka protocol, so they work with any Kafka broker. This
 //! crate has their options and their output. The requests that they share with the web UI are in
@@ -46,6 +46,7 @@ pub mod cluster;
 pub mod config;
 pub mod doctor;
 pub mod exit;
+pub mod export_kraft;
 pub mod group;
 mod guesses;
 mod kafka_tools;

@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_log::adopt::{Depth, KafkaMode, only_used_by_kafka};
@@ -12,13 +13,51 @@ use ketcd_migration::mode::{self, MetadataSource};
 use ketcd_migration::zookeeper::ZooKeeperCluster;
 
 use super::plan::Plan;
-use super::settings::BothSettings;
+use super::reporter::Reporter;
+use super::settings::{BothSettings, SettingsSources};
 use super::source::{Brokers, SourceCluster, SourceKind, newest_log, read_directories};
 use super::zookeeper::ZooKeeperAccess;
-use crate::prelude::*;
 
-/// What the user has asked to adopt.
-pub struct Adoption {
+/// What the user has asked `ketcd adopt` to do. No file has been read yet.
+pub struct Options<'a> {
+    /// The old log directories, or the files of parts.
+    pub directories: Vec<PathBuf>,
+    /// The new data directories.
+    pub data: Vec<PathBuf>,
+    /// The brokers that `--without-broker` names.
+    pub dead: BTreeSet<BrokerId>,
+    pub depth: Depth,
+    /// Whether the other brokers are adopted on their own machines, with `--part` or `--wait`.
+    pub is_part: bool,
+    /// Whether the parts meet in etcd, with `--wait`.
+    pub waits: bool,
+    pub settings: SettingsSources,
+    pub zookeeper: ZooKeeperAccess,
+    pub reporter: &'a dyn Reporter,
+}
+
+impl<'a> Options<'a> {
+    /// Reads and checks the cluster in the `old` directories, and makes the plan.
+    pub async fn plan(&self, old: &[PathBuf]) -> Outcome<Plan> {
+        let adoption = Adoption { old: old.to_vec(), ..self.adoption()? }.with_metadata_directory();
+        adoption.plan(&self.data, self.is_part).await
+    }
+
+    /// Reads Kafka's settings, and returns the adoption of the named directories.
+    pub(super) fn adoption(&self) -> Outcome<Adoption<'a>> {
+        Ok(Adoption {
+            old: self.directories.clone(),
+            dead: self.dead.clone(),
+            depth: self.depth,
+            settings: self.settings.read(self.reporter)?,
+            zookeeper: self.zookeeper.clone(),
+            reporter: self.reporter,
+        })
+    }
+}
+
+/// The directories to adopt, with the settings of both systems.
+pub struct Adoption<'a> {
     /// The old log directories.
     pub old: Vec<PathBuf>,
     /// The brokers that `--without-broker` names.
@@ -26,9 +65,10 @@ pub struct Adoption {
     pub depth: Depth,
     pub settings: BothSettings,
     pub zookeeper: ZooKeeperAccess,
+    pub reporter: &'a dyn Reporter,
 }
 
-impl Adoption {
+impl Adoption<'_> {
     /// Adds Kafka's `metadata.log.dir` to the old directories, if none of them has the metadata log.
     pub fn with_metadata_directory(mut self) -> Self {
         let has_log = |path: &PathBuf| read::is_directory(&path.join(KRAFT_DIRECTORY));
@@ -53,7 +93,7 @@ impl Adoption {
     /// Reads the old directories and the cluster's metadata.
     pub async fn read(&self, brokers: Brokers) -> Outcome<SourceCluster> {
         let zookeeper = self.read_zookeeper(brokers).await?;
-        let directories = read_directories(&self.old, self.depth, brokers)?;
+        let directories = read_directories(&self.old, self.depth, brokers, self.reporter)?;
         SourceCluster::of(directories, zookeeper)
     }
 
@@ -67,10 +107,10 @@ impl Adoption {
         check_not_dead(original.brokers.iter().copied(), &self.dead)?;
 
         if original.system != SourceKind::Ketcd {
-            original.differences.extend(self.settings.compare(&original.metadata.image())?);
+            original.differences.extend(self.settings.compare(&original.metadata.image(), self.reporter)?);
         }
         if self.depth == Depth::EveryBatch {
-            original.verify()?;
+            original.verify(self.reporter)?;
         }
         Ok(())
     }
@@ -92,7 +132,7 @@ impl Adoption {
             return Ok(None);
         }
 
-        let cluster = self.zookeeper.read(&self.dead, brokers).await?;
+        let cluster = self.zookeeper.read(&self.dead, brokers, self.reporter).await?;
         let cluster = cluster.ok_or_else(|| {
             Error::failure("this broker keeps its metadata in ZooKeeper")
                 .at(words::list(self.old.iter().map(|path| path.display())))

@@ -9,6 +9,7 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
@@ -17,42 +18,42 @@ use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::mode::MetadataSource;
 use ketcd_migration::replicas::{self, Difference, brokers_with_replicas};
 
-use super::adoption::Adoption;
+use super::adoption::{Adoption, Options};
 use super::disks::{Disks, check_creatable, is_on_same_mount};
+use super::in_etcd;
 use super::new_directory::check_access;
 use super::source::{Brokers, SourceCluster};
 use super::start::{self, Start};
-use super::summary::{with_differences, with_section};
-use super::{AdoptArgs, in_etcd};
-use crate::prelude::*;
 
 /// The time that a running Kafka gets to create or delete the logs that its metadata has announced.
 const SETTLES_WITHIN: Duration = Duration::from_secs(2);
 
 /// The result of a check that has passed.
 #[derive(Default)]
-struct Report {
-    differences: Vec<Difference>,
-    unchecked: Vec<Difference>,
+pub struct Report {
+    /// What will differ from Kafka.
+    pub differences: Vec<Difference>,
+    /// The steps that were skipped, each with its reason.
+    pub unchecked: Vec<Difference>,
 }
 
-/// Runs `--check`.
-pub async fn run(args: &AdoptArgs) -> Outcome {
-    let mut adoption = args.adoption()?;
+/// Runs the checks. Returns `None` if `--wait` would find the new directories ready, and so do nothing.
+pub async fn run(options: &Options<'_>) -> Outcome<Option<Report>> {
+    let mut adoption = options.adoption()?;
     let mut report = Report::default();
-    if args.wait {
-        adoption.old = in_etcd::find_directories(&args.directories)?;
-        if in_etcd::is_ready(&args.data, &adoption.old)? {
-            return Ok(());
+    if options.waits {
+        adoption.old = in_etcd::find_directories(&options.directories)?;
+        if in_etcd::is_ready(&options.data, &adoption.old, options.reporter)? {
+            return Ok(None);
         }
     } else if adoption.old.is_empty() {
         adoption.old = readable(adoption.settings.directories_of_kafka());
     }
 
     let adoption = adoption.with_metadata_directory();
-    let original = read_cluster(&adoption, args.part || args.wait, &mut report).await?;
-    let start = Start::check(&adoption.settings.ketcd).await?;
-    if args.wait {
+    let original = read_cluster(&adoption, options.is_part, &mut report).await?;
+    let start = Start::check(&adoption.settings.ketcd, options.reporter).await?;
+    if options.waits {
         in_etcd::endpoints(&start.config)?;
     }
     let cluster_id = original.as_ref().map_or("", |original| &original.cluster_id);
@@ -62,9 +63,9 @@ pub async fn run(args: &AdoptArgs) -> Outcome {
 
     if let Some(original) = &original {
         let image = original.metadata.image();
-        check_other_brokers(original, &image, &adoption.dead, args.wait, &mut report)?;
+        check_other_brokers(original, &image, &adoption.dead, options.waits, &mut report)?;
         if !adoption.old.is_empty() {
-            check_own_brokers(args, &adoption, original, &start, &mut report)?;
+            check_own_brokers(options, &adoption, original, &start, &mut report)?;
         }
     }
 
@@ -73,7 +74,7 @@ pub async fn run(args: &AdoptArgs) -> Outcome {
         "ports",
         "Kafka still uses them, so ketcd does not try to bind its listeners and its admin port",
     );
-    report.print(args.output)
+    Ok(Some(report))
 }
 
 /// Returns the directories that Kafka's file names, if they are on this machine and this user may read them.
@@ -88,7 +89,7 @@ fn readable(directories: Vec<PathBuf>) -> Vec<PathBuf> {
 /// Reads as much of the cluster as is here, and compares the settings. Returns `None` if neither a directory
 /// nor ZooKeeper has the cluster's metadata.
 async fn read_cluster(
-    adoption: &Adoption,
+    adoption: &Adoption<'_>,
     is_part: bool,
     report: &mut Report,
 ) -> Outcome<Option<SourceCluster>> {
@@ -99,7 +100,7 @@ async fn read_cluster(
         );
         if adoption.configured_source() != Some(MetadataSource::ZooKeeper) {
             report.skip("topics, ACLs and dynamic settings", "the metadata log is in those directories");
-            report.differences = adoption.settings.compare(&ClusterImage::default())?;
+            report.differences = adoption.settings.compare(&ClusterImage::default(), adoption.reporter)?;
             return Ok(None);
         }
     }
@@ -112,7 +113,7 @@ async fn read_cluster(
 
 /// Reads the cluster. Logs and metadata disagree for a moment when Kafka creates or deletes a topic, so a
 /// mismatch counts only if a second reading has it too.
-async fn read_settled(adoption: &Adoption) -> Outcome<SourceCluster> {
+async fn read_settled(adoption: &Adoption<'_>) -> Outcome<SourceCluster> {
     let first = adoption.read(Brokers::MayRun).await?;
     if first.mismatches.is_empty() {
         return Ok(first);
@@ -167,8 +168,8 @@ fn check_other_brokers(
 
 /// Checks the new directories and the id of the brokers whose old directories are here.
 fn check_own_brokers(
-    args: &AdoptArgs,
-    adoption: &Adoption,
+    options: &Options<'_>,
+    adoption: &Adoption<'_>,
     original: &SourceCluster,
     start: &Start,
     report: &mut Report,
@@ -185,13 +186,13 @@ fn check_own_brokers(
     let of_kafka = [adoption.old.clone(), adoption.settings.directories_of_kafka()].concat();
     let has_own_log_dirs = adoption.settings.sets_log_dirs()
         && !keys.log_dirs.iter().all(|path| start::is_among(path, &of_kafka));
-    let mut new = &args.data;
+    let mut new = &options.data;
     if let [broker] = *Vec::from_iter(&original.brokers) {
         start::check_node_id(keys, *broker)?;
         if has_own_log_dirs && new.is_empty() {
             new = &keys.log_dirs;
         }
-        if has_own_log_dirs || args.wait {
+        if has_own_log_dirs || options.waits {
             start::check_log_dirs(keys, new)?;
         }
     }
@@ -201,7 +202,7 @@ fn check_own_brokers(
     } else {
         report.differences.extend(Disks::new(original, &original.metadata.image(), new)?.differences());
     }
-    check_permissions(&adoption.old, new, args.wait)?;
+    check_permissions(&adoption.old, new, options.waits)?;
     report.unchecked.extend(start.doubt_about_files());
     Ok(())
 }
@@ -235,21 +236,5 @@ fn check_permissions(old: &[PathBuf], new: &[PathBuf], accepts_read_only: bool) 
 impl Report {
     fn skip(&mut self, what: impl Into<String>, why: impl Into<String>) {
         self.unchecked.push(Difference { what: what.into(), why: why.into() });
-    }
-
-    /// Prints the report. In JSON, it is one list of differences.
-    fn print(&self, output: OutputArgs) -> Outcome {
-        let unchecked = self.unchecked.iter().map(|Difference { what, why }| Difference {
-            what: what.clone(),
-            why: format!("not checked: {why}"),
-        });
-        let all: Vec<Difference> = self.differences.iter().cloned().chain(unchecked).collect();
-
-        output.print(&all, |_| {
-            let verdict =
-                "ketcd's settings keep and protect as much as Kafka's, and a broker starts with them";
-            let text = with_differences(Screen::line(verdict), &self.differences);
-            with_section(text, "Not checked", &self.unchecked)
-        })
     }
 }

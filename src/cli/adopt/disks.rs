@@ -4,6 +4,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::owner::{check_writable, owner_of, owner_of_new_files};
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{Volume, may_have_reflinks};
@@ -15,7 +16,6 @@ use ketcd_migration::replicas::Difference;
 
 use super::new_directory::check_unused;
 use super::source::SourceCluster;
-use crate::prelude::*;
 
 /// The new directories, and where the logs of each old directory go.
 pub struct Disks {

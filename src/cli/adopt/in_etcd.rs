@@ -20,6 +20,7 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_config::{self as config, Config, EtcdEndpoints};
@@ -32,17 +33,18 @@ use ketcd_metadata::parts::PartLease;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
 use ketcd_node::options::etcd_servers;
 
+use super::adoption::Options;
 use super::new_directory::NewDirectories;
 use super::part::{Joined, Part};
-use super::{AdoptArgs, old_directories, start};
-use crate::config::refuse;
-use crate::prelude::*;
-use crate::signals::StopSignals;
+use super::plan::Plan;
+use super::reporter::Reporter;
+use super::{old_directories, start};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The etcd of the new cluster.
-struct Etcd {
+pub struct Etcd<'a> {
+    options: &'a Options<'a>,
     config: Arc<Config>,
     connection: ConnectionOptions,
     stored: StoredCluster,
@@ -50,13 +52,78 @@ struct Etcd {
     lease: Option<PartLease>,
 }
 
-impl Etcd {
-    fn new(args: &AdoptArgs) -> Outcome<Self> {
-        let config = Arc::new(config::load(&args.settings.of_ketcd()).map_err(|errors| refuse(&errors))?);
+impl<'a> Etcd<'a> {
+    /// Prepares the connection to the etcd in ketcd's settings.
+    pub fn new(options: &'a Options<'a>) -> Outcome<Self> {
+        let config = config::load(&options.settings.ketcd).map_err(|errors| options.reporter.refuse(&errors));
+        let config = Arc::new(config?);
         let connection = etcd_servers(&config, endpoints(&config)?);
         let stored = StoredCluster::new(connection.clone(), Keys::under(&config.broker().etcd.prefix))
             .map_err(failed)?;
-        Ok(Self { config, connection, stored, lease: None })
+        Ok(Self { options, config, connection, stored, lease: None })
+    }
+
+    /// The prefix of the new cluster's keys.
+    pub fn prefix(&self) -> &str {
+        &self.config.broker().etcd.prefix
+    }
+
+    /// Returns the id of the cluster, if etcd has one already.
+    pub async fn cluster_id(&self) -> Outcome<Option<String>> {
+        self.stored.cluster_id().await.map_err(failed)
+    }
+
+    /// Waits until the other brokers are adopted. A broker that has nothing to adopt must do so, because it
+    /// would create a new cluster if it started on an empty etcd.
+    pub async fn wait_for_others(&mut self) -> Outcome {
+        self.until_cluster_exists(None).await.map(drop)
+    }
+
+    /// Publishes the part of `plan`, waits for the confirmation, and then writes the new log directories from
+    /// Kafka's log directories `old`. Returns how many bytes were copied.
+    pub async fn adopt_when_confirmed(&mut self, plan: &Plan, old: &[PathBuf]) -> Outcome<u64> {
+        let part = Part::of(plan);
+        start::check_node_id(self.config.broker(), part.broker)?;
+        start::check_log_dirs(self.config.broker(), &self.options.data)?;
+        self.until_confirmed(&part).await?;
+
+        let mut new = NewDirectories::take(old, &self.options.data, self.options.reporter)?;
+        let copied = new.add_logs(plan).await?;
+        new.finish()?;
+        Ok(copied)
+    }
+
+    /// Removes this broker's part from etcd, if it was published.
+    pub async fn withdraw_part(self) {
+        if let Some(lease) = self.lease {
+            self.stored.withdraw_part(lease).await;
+        }
+    }
+
+    /// Merges the published parts. Fails if a broker with replicas has published none, and is not dead.
+    pub async fn join(&self) -> Outcome<Joined> {
+        let published = self.stored.parts().await.map_err(failed)?;
+        let mut parts: Vec<Part> = published.iter().filter_map(|bytes| Part::decode(bytes)).collect();
+        // A `--wait` that was killed and restarted has two parts in etcd until its old lease ends. Keep only
+        // one part of each incarnation.
+        parts.sort_by_key(|part| part.broker);
+        parts.dedup_by_key(|part| part.incarnation);
+
+        let help = "each broker needs a running `ketcd adopt --wait`; in a pod, see why it has none: kubectl \
+            logs POD -c adopt";
+        let joined = Joined::of(&parts, self.options.dead.clone());
+        let joined = joined.map_err(|error| error.at(self.prefix()).help(help))?;
+        if !joined.absent.is_empty() {
+            let absent = words::list(&joined.absent);
+            let why = format!("these brokers have replicas, but no part yet: {absent}");
+            return Err(Error::failure(why).help(help).help(without_broker_help(&joined.absent)));
+        }
+        Ok(joined)
+    }
+
+    /// Writes the metadata of the `joined` parts to etcd, which lets each `--wait` go on.
+    pub async fn confirm(&self, joined: &Joined) -> Outcome {
+        copy::write(&self.stored, &joined.metadata, Purpose::Move).await.map(drop).map_err(failed)
     }
 
     /// Polls etcd until it has a cluster, and returns the cluster's id. Keeps the encoded `part` published
@@ -71,7 +138,7 @@ impl Etcd {
                 Err(error) => return Err(failed(error)),
             };
             if state != reported {
-                message!("{state}");
+                self.options.reporter.note(&state);
                 reported = state;
             }
             tokio::time::sleep(POLL_INTERVAL).await;
@@ -112,7 +179,7 @@ impl Etcd {
         Err(Error::failure(format!(
             "etcd has the cluster {cluster_id}, which was not made from these directories as they are now"
         ))
-        .at(&self.config.broker().etcd.prefix)
+        .at(self.prefix())
         .help(start::AFTER_EARLIER_ATTEMPT))
     }
 }
@@ -132,31 +199,9 @@ fn failed(error: MetadataError) -> Error {
     Error::new(if is_unreachable { ErrorKind::Unreachable } else { ErrorKind::Failed }, error.to_string())
 }
 
-/// Runs `--wait`. Succeeds as soon as a broker may start on the new log directories. It changes nothing if
-/// they are ready already, so it can run before each start of the broker.
-pub async fn wait(args: &AdoptArgs) -> Outcome {
-    let old = find_directories(&args.directories)?;
-    if is_ready(&args.data, &old)? {
-        return Ok(());
-    }
-
-    // In a container this process may be PID 1, which ignores SIGTERM unless it has a handler.
-    let mut signals = StopSignals::new()?;
-    let mut etcd = Etcd::new(args)?;
-    let result = tokio::select! {
-        result = adopt_when_confirmed(args, &old, &mut etcd) => result,
-        signal = signals.recv() => Err(Error::failure(format!("{signal}: stopped"))),
-    };
-
-    if let Some(lease) = etcd.lease {
-        etcd.stored.withdraw_part(lease).await;
-    }
-    result
-}
-
 /// Whether the `new` directories are finished already. Fails if they were not made from the `old` ones as
 /// those are now.
-pub fn is_ready(new: &[PathBuf], old: &[PathBuf]) -> Outcome<bool> {
+pub fn is_ready(new: &[PathBuf], old: &[PathBuf], reporter: &dyn Reporter) -> Outcome<bool> {
     // The first directory is finished last.
     let Some(data) = new.first() else { return Ok(false) };
     if !read::exists(&data.join(META_PROPERTIES)) || is_unfinished(data) {
@@ -164,7 +209,7 @@ pub fn is_ready(new: &[PathBuf], old: &[PathBuf]) -> Outcome<bool> {
     }
 
     new.iter().try_for_each(|data| old_directories::check_adopted(data, old))?;
-    message!("{} is ready", data.display());
+    reporter.note(&format!("{} is ready", data.display()));
     Ok(true)
 }
 
@@ -179,70 +224,10 @@ pub fn find_directories(paths: &[PathBuf]) -> Outcome<Vec<PathBuf>> {
     Ok(found)
 }
 
-/// Publishes the part for Kafka's log directories `old`, waits for the confirmation, and then writes the new
-/// log directories.
-async fn adopt_when_confirmed(args: &AdoptArgs, old: &[PathBuf], etcd: &mut Etcd) -> Outcome {
-    if old.is_empty() {
-        // There is nothing to adopt, but wait anyway: a broker that started on an empty etcd would create a
-        // new cluster.
-        message!("there is no log directory of Kafka here: this broker starts empty, after the others");
-        return etcd.until_cluster_exists(None).await.map(drop);
-    }
-
-    let plan = args.plan(old).await?;
-    let part = Part::of(&plan);
-    start::check_node_id(etcd.config.broker(), part.broker)?;
-    start::check_log_dirs(etcd.config.broker(), &args.data)?;
-    etcd.until_confirmed(&part).await?;
-
-    let mut new = NewDirectories::take(old, &args.data)?;
-    let copied = new.add_logs(&plan).await?;
-    new.finish()?;
-    message!("Done; {} were copied. The old directories are unchanged.", words::bytes(copied));
-
-    // The operator may run `--join` in this container. Give that command time to finish, because the
-    // container ends when this process exits.
-    tokio::time::sleep(POLL_INTERVAL).await;
-    Ok(())
-}
-
 /// Says how to go on without these brokers.
 pub fn without_broker_help(brokers: &BTreeSet<BrokerId>) -> String {
     format!(
         "if the logs are lost for good, see what the cluster loses with --without-broker {}",
         words::list(brokers)
     )
-}
-
-/// Runs `--join`: merges the published parts, and prints a summary. With `--yes`, it writes the cluster's
-/// metadata to etcd, which lets each `--wait` go on.
-pub async fn join(args: &AdoptArgs) -> Outcome {
-    let Etcd { config, stored, .. } = Etcd::new(args)?;
-    let prefix = &config.broker().etcd.prefix;
-    if let Some(cluster_id) = stored.cluster_id().await.map_err(failed)? {
-        message!("cluster {cluster_id} is under {prefix} already: nothing was changed");
-        return Ok(());
-    }
-
-    let mut parts: Vec<Part> =
-        stored.parts().await.map_err(failed)?.iter().filter_map(|bytes| Part::decode(bytes)).collect();
-    // A `--wait` that was killed and restarted has two parts in etcd until its old lease ends. Keep only one
-    // part of each incarnation.
-    parts.sort_by_key(|part| part.broker);
-    parts.dedup_by_key(|part| part.incarnation);
-
-    let help = "each broker needs a running `ketcd adopt --wait`; in a pod, see why it has none: kubectl \
-        logs POD -c adopt";
-    let joined = Joined::of(&parts, args.dead_brokers()).map_err(|error| error.at(prefix).help(help))?;
-    if !joined.absent.is_empty() {
-        let why = format!("these brokers have replicas, but no part yet: {}", words::list(&joined.absent));
-        return Err(Error::failure(why).help(help).help(without_broker_help(&joined.absent)));
-    }
-
-    joined.summary.print(&[prefix], args.output)?;
-    if args.is_confirmed() {
-        copy::write(&stored, &joined.metadata, Purpose::Move).await.map_err(failed)?;
-        message!("Done. Each part now writes its new directory.");
-    }
-    Ok(())
 }

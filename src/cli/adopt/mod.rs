@@ -9,6 +9,7 @@
 
 mod adoption;
 mod check;
+mod container;
 mod disks;
 mod dynamic;
 pub mod export;
@@ -17,32 +18,40 @@ mod new_directory;
 mod old_directories;
 mod part;
 mod plan;
+mod reporter;
 mod settings;
 mod source;
 mod start;
 mod summary;
+mod text;
 mod zookeeper;
 
-use std::collections::BTreeSet;
 use std::path::PathBuf;
+use std::time::Duration;
 
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::words::bytes;
-use ketcd_config::LoadOptions;
+use ketcd_config::{ConfigErrors, LoadOptions, Mode};
 use ketcd_log::adopt::Depth;
 use ketcd_metadata::keys::Keys;
-use ketcd_migration::replicas::brokers_with_replicas;
 
-use self::adoption::Adoption;
-use self::new_directory::NewDirectories;
+use self::adoption::Options;
+use self::in_etcd::Etcd;
 pub(crate) use self::new_directory::remove_if_empty;
+use self::new_directory::write_cluster;
 use self::plan::Plan;
-use self::settings::{BothSettings, SettingsArgs};
-use self::start::Start;
+use self::reporter::{ProgressLine, Reporter};
+use self::settings::SettingsSources;
 use self::summary::Summary;
-use self::zookeeper::{ZooKeeperAccess, ZooKeeperArgs};
+use self::zookeeper::ZooKeeperAccess;
+use super::config::{load_options, refuse};
 use super::prelude::*;
+use super::signals::StopSignals;
+
+/// How long `--wait` goes on after its work. The operator may run `--join` in the same container, which ends
+/// when this process exits, so that command needs time to finish.
+const TIME_FOR_JOIN: Duration = Duration::from_secs(1);
 
 /// Options of `ketcd adopt`.
 #[derive(Debug, clap::Args)]
@@ -124,27 +133,76 @@ pub struct AdoptArgs {
     output: OutputArgs,
 }
 
+#[derive(Debug, clap::Args)]
+struct ZooKeeperArgs {
+    /// Read the metadata from this ZooKeeper, which must run [default: zookeeper.connect of --kafka-config]
+    #[arg(long, value_name = "HOSTS[/CHROOT]")]
+    zookeeper: Option<String>,
+    /// File with Kafka's settings zookeeper.ssl.*; the login is the section Client of the JAAS file in
+    /// KAFKA_OPTS [default: --kafka-config]
+    #[arg(long, value_name = "FILE")]
+    zookeeper_config: Option<PathBuf>,
+}
+
+#[derive(Debug, clap::Args)]
+struct SettingsArgs {
+    /// Kafka's server.properties: stop if ketcd's settings would shorten a retention, or not enforce ACLs or
+    /// logins
+    #[arg(long, value_name = "FILE")]
+    kafka_config: Option<PathBuf>,
+    /// In the place of --kafka-config: Kafka has run with its default retention of 7 days
+    #[arg(long, conflicts_with = "kafka_config")]
+    kafka_default_retention: bool,
+    /// The settings that ketcd will run with, as for `ketcd broker`; its variables count too
+    #[arg(short, long, value_name = "FILE", env = "KETCD_CONFIG")]
+    config: Option<PathBuf>,
+    /// One more of those settings (repeatable)
+    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
+    set: Vec<(String, String)>,
+}
+
+/// Prints what the steps of an adoption or an export report.
+pub(crate) struct Stderr;
+
+impl Reporter for Stderr {
+    fn note(&self, line: &str) {
+        message!("{line}");
+    }
+
+    fn progress(&self) -> ProgressLine {
+        let mut progress = Progress::start();
+        Box::new(move |state| progress.show(|| state.to_string()))
+    }
+
+    fn refuse(&self, errors: &ConfigErrors) -> Error {
+        refuse(errors)
+    }
+}
+
 impl AdoptArgs {
-    fn adoption(&self) -> Outcome<Adoption> {
-        Ok(Adoption {
-            old: self.directories.clone(),
-            dead: self.dead_brokers(),
+    fn options(&self) -> Options<'static> {
+        let SettingsArgs { kafka_config, kafka_default_retention, config, set } = &self.settings;
+        let ZooKeeperArgs { zookeeper, zookeeper_config } = &self.zookeeper;
+        let zookeeper_files = kafka_config.iter().chain(zookeeper_config).cloned().collect();
+        Options {
+            directories: self.directories.clone(),
+            data: self.data.clone(),
+            dead: self.without_broker.iter().copied().map(BrokerId).collect(),
             depth: if self.verify { Depth::EveryBatch } else { Depth::Quick },
-            settings: self.settings.read()?,
-            zookeeper: self.zookeeper.access(self.settings.kafka_config.as_deref()),
-        })
+            is_part: self.part || self.wait,
+            waits: self.wait,
+            settings: SettingsSources {
+                kafka_config: kafka_config.clone(),
+                had_default_retention: *kafka_default_retention,
+                ketcd: load_options(Mode::Broker, config.clone(), set.clone()),
+            },
+            zookeeper: ZooKeeperAccess::of_command(zookeeper.clone(), zookeeper_files),
+            reporter: &Stderr,
+        }
     }
 
-    fn dead_brokers(&self) -> BTreeSet<BrokerId> {
-        self.without_broker.iter().copied().map(BrokerId).collect()
-    }
-
-    /// Reads and checks the cluster in the `old` directories, and prints the plan.
-    async fn plan(&self, old: &[PathBuf]) -> Outcome<Plan> {
-        let adoption = Adoption { old: old.to_vec(), ..self.adoption()? }.with_metadata_directory();
-        let plan = adoption.plan(&self.data, self.part || self.wait).await?;
-        Summary::of(&plan).print(&self.data, self.output)?;
-        Ok(plan)
+    fn print_plan(&self, plan: &Plan) -> Outcome {
+        text::print_plan(&Summary::of(plan), &self.data, self.output)
     }
 
     /// Without `--yes`, this says that the command ends here.
@@ -159,70 +217,137 @@ impl AdoptArgs {
 
 /// Runs the command.
 pub async fn run(args: AdoptArgs) -> Outcome {
+    let options = args.options();
     if args.check {
-        check::run(&args).await
+        check::run(&options).await?.map_or(Ok(()), |report| text::print_report(&report, args.output))
     } else if args.join {
-        in_etcd::join(&args).await
+        join_in_etcd(&args, &options).await
     } else if args.remove_old {
-        old_directories::remove(&args.data, args.yes)
+        remove_old(&args)
     } else if args.wait {
-        in_etcd::wait(&args).await
+        wait(&args, &options).await
     } else if args.directories.iter().all(|path| read::is_file(path)) {
-        part::join_files(&args).await
+        join_files(&args, &options).await
     } else {
-        adopt(&args).await
+        adopt(&args, &options).await
     }
 }
 
-async fn adopt(args: &AdoptArgs) -> Outcome {
-    let plan = args.plan(&args.directories).await?;
+/// Adopts the directories on this machine: a whole cluster, or with `--part` one broker.
+async fn adopt(args: &AdoptArgs, options: &Options<'_>) -> Outcome {
+    let plan = options.plan(&args.directories).await?;
+    args.print_plan(&plan)?;
     if !args.is_confirmed() {
         return Ok(());
     }
 
-    let mut new = NewDirectories::take(&args.directories, &args.data)?;
-    let copied = new.add_logs(&plan).await?;
-    let next = if args.part {
-        part::write_file(&plan, new.first())?
+    let (copied, next) = if args.part {
+        let written = part::write(options, &plan).await?;
+        let next = format!(
+            "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt \
+             FILE... --data NEW --yes",
+            written.file.display()
+        );
+        (written.copied_bytes, next)
     } else {
-        new.add_store(&plan.metadata, Keys::of_cluster(&args.cluster)).await?;
-        format!("Start it: {}", plan.start_command())
+        let keys = Keys::of_cluster(&args.cluster);
+        let copied = write_cluster(&plan, &args.directories, &args.data, keys, &Stderr).await?;
+        (copied, format!("Start it: {}", plan.start_command()))
     };
-    new.finish()?;
 
     let copied = if copied > 0 { format!("; {} were copied", bytes(copied)) } else { String::new() };
     message!("Done{copied}. The old directories are unchanged. {next}");
     Ok(())
 }
 
-/// Adopts a Kafka cluster of one broker from its `old` log directories, for a broker that will start with
-/// `options` and an embedded etcd. `options` count as Kafka's settings too, and their `log.dirs` are `new`.
-pub(crate) async fn adopt_single_broker(options: &LoadOptions, old: &[PathBuf], new: &[PathBuf]) -> Outcome {
-    let start = Start::check(options).await?;
-    let adoption = Adoption {
-        old: old.to_vec(),
-        dead: BTreeSet::new(),
-        depth: Depth::Quick,
-        settings: BothSettings::same(options),
-        zookeeper: ZooKeeperAccess::of_container(options),
+/// Merges the files that `--part` has written, and writes the cluster's metadata into an embedded etcd.
+async fn join_files(args: &AdoptArgs, options: &Options<'_>) -> Outcome {
+    let [data] = args.data.as_slice() else {
+        return Err(Error::invalid("the parts become metadata without logs, so --data takes one directory"));
     };
-    let mut plan = adoption.plan(new, false).await?;
-    // The new directories lie in the old ones, but are not among Kafka's data that is left out.
-    for name in new.iter().filter_map(|path| path.file_name()) {
-        plan.differences.retain(|difference| difference.what != format!("directory {}", name.display()));
+    let joined = part::join_files(options)?;
+    text::print_plan(&joined.summary, &args.data, args.output)?;
+    if !args.is_confirmed() {
+        return Ok(());
     }
 
-    let others = &brokers_with_replicas(&plan.original.metadata.image()) - &plan.original.brokers;
-    if !others.is_empty() {
-        let why = format!("this Kafka has other brokers with replicas: {}", words::list(others));
-        return Err(Error::failure(why).help("adopt such a cluster with `ketcd adopt`: docs/migration.md"));
-    }
-    let keys = start.config.broker();
-    plan.brokers().try_for_each(|broker| start::check_node_id(keys, broker))?;
-    output::messages(&Summary::of(&plan).text(new));
+    part::write_store(options, &joined, Keys::of_cluster(&args.cluster)).await?;
 
-    let mut directories = NewDirectories::take(old, new)?;
-    directories.add_logs(&plan).await?;
-    directories.add_store(&plan.metadata, Keys::under(&keys.etcd.prefix)).await?;
-    directories.finish()
+    let data = data.display();
+    message!(
+        "Done. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME"
+    );
+    message!(
+        "Then start each broker on its new directory, with its old settings, that etcd and cluster.name."
+    );
+    Ok(())
+}
+
+/// Runs `--wait`. Succeeds as soon as a broker may start on the new log directories. It changes nothing if
+/// they are ready already, so it can run before each start of the broker.
+async fn wait(args: &AdoptArgs, options: &Options<'_>) -> Outcome {
+    let old = in_etcd::find_directories(&args.directories)?;
+    if in_etcd::is_ready(&args.data, &old, &Stderr)? {
+        return Ok(());
+    }
+
+    // In a container this process may be PID 1, which ignores SIGTERM unless it has a handler.
+    let mut signals = StopSignals::new()?;
+    let mut etcd = Etcd::new(options)?;
+    let adopt = async {
+        if old.is_empty() {
+            message!("there is no log directory of Kafka here: this broker starts empty, after the others");
+            return etcd.wait_for_others().await;
+        }
+
+        let plan = options.plan(&old).await?;
+        args.print_plan(&plan)?;
+        let copied = etcd.adopt_when_confirmed(&plan, &old).await?;
+        message!("Done; {} were copied. The old directories are unchanged.", bytes(copied));
+        tokio::time::sleep(TIME_FOR_JOIN).await;
+        Ok(())
+    };
+    let result = tokio::select! {
+        result = adopt => result,
+        signal = signals.recv() => Err(Error::failure(format!("{signal}: stopped"))),
+    };
+
+    etcd.withdraw_part().await;
+    result
+}
+
+/// Runs `--join`: prints the plan for the published parts, and with `--yes` confirms it.
+async fn join_in_etcd(args: &AdoptArgs, options: &Options<'_>) -> Outcome {
+    let etcd = Etcd::new(options)?;
+    if let Some(cluster_id) = etcd.cluster_id().await? {
+        message!("cluster {cluster_id} is under {} already: nothing was changed", etcd.prefix());
+        return Ok(());
+    }
+
+    let joined = etcd.join().await?;
+    text::print_plan(&joined.summary, &[etcd.prefix()], args.output)?;
+    if args.is_confirmed() {
+        etcd.confirm(&joined).await?;
+        message!("Done. Each part now writes its new directory.");
+    }
+    Ok(())
+}
+
+/// Runs `--remove-old`.
+fn remove_old(args: &AdoptArgs) -> Outcome {
+    old_directories::remove(&args.data, args.yes, &Stderr)?;
+    if args.yes {
+        message!("Done.");
+    } else {
+        message!("Nothing was deleted. Add --yes, and the old broker cannot return.");
+    }
+    Ok(())
+}
+
+/// Adopts a Kafka cluster of one broker from its `old` log directories, for a broker that will start with
+/// `options`, an embedded etcd and the log directories `new`.
+pub(crate) async fn adopt_single_broker(options: &LoadOptions, old: &[PathBuf], new: &[PathBuf]) -> Outcome {
+    let (plan, keys) = container::plan(options, old, new, &Stderr).await?;
+    output::messages(&text::plan(&Summary::of(&plan), new));
+    write_cluster(&plan, old, new, keys, &Stderr).await.map(drop)
 }

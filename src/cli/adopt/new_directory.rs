@@ -5,6 +5,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::owner::{continue_as_owner_of, create_for_owner_of};
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::sys::{DirectoryLock, Volume};
@@ -22,28 +23,45 @@ use uuid::Uuid;
 use super::disks::is_on_same_mount;
 use super::old_directories;
 use super::plan::Plan;
-use crate::prelude::*;
+use super::reporter::Reporter;
 
 /// The file that a process locks while it uses a directory.
 const LOCK: &str = ".lock";
 /// The entries that an unused directory may contain.
 const UNUSED: [&str; 3] = ["lost+found", LOCK, "meta.properties.tmp"];
 
+/// Writes a whole cluster into the `new` directories: its logs, and its metadata under `keys` in an embedded
+/// etcd. Returns how many bytes were copied.
+pub async fn write_cluster(
+    plan: &Plan,
+    old: &[PathBuf],
+    new: &[PathBuf],
+    keys: Keys,
+    reporter: &dyn Reporter,
+) -> Outcome<u64> {
+    let mut directories = NewDirectories::take(old, new, reporter)?;
+    let copied = directories.add_logs(plan).await?;
+    directories.add_store(&plan.metadata, keys).await?;
+    directories.finish()?;
+    Ok(copied)
+}
+
 /// The directories of `--data`, locked. If this is dropped before [`NewDirectories::finish`], they are
 /// emptied again.
-pub struct NewDirectories {
+pub struct NewDirectories<'a> {
     /// The first directory gets the metadata. Each has the path that the user has named.
     roots: Vec<(PathBuf, Arc<Volume>)>,
     /// The log directories of each broker, with its incarnation.
     brokers: Vec<(Vec<Target>, Uuid)>,
     is_finished: bool,
     _locks: Vec<DirectoryLock>,
+    reporter: &'a dyn Reporter,
 }
 
-impl NewDirectories {
+impl<'a> NewDirectories<'a> {
     /// Creates the `new` directories and locks them. Another adoption may have written them since the plan
     /// was made.
-    pub fn take(old: &[PathBuf], new: &[PathBuf]) -> Outcome<Self> {
+    pub fn take(old: &[PathBuf], new: &[PathBuf], reporter: &'a dyn Reporter) -> Outcome<Self> {
         // ORDER: after the first directory, root would continue as a user who may be unable to create the
         // others.
         for data in new {
@@ -63,7 +81,7 @@ impl NewDirectories {
             let volume = start_again(data).map_err(|error| Error::cannot_write(data, &error))?;
             roots.insert(0, (data.clone(), volume));
         }
-        Ok(Self { roots, brokers: Vec::new(), is_finished: false, _locks: locks })
+        Ok(Self { roots, brokers: Vec::new(), is_finished: false, _locks: locks, reporter })
     }
 
     /// The directory that gets the metadata.
@@ -74,7 +92,7 @@ impl NewDirectories {
     /// Returns how many bytes were copied.
     pub async fn add_logs(&mut self, plan: &Plan) -> Outcome<u64> {
         let total = plan.logs().count();
-        let mut progress = Progress::start();
+        let mut progress = self.reporter.progress();
         let mut done = 0;
         let mut copied = 0;
         for broker in plan.brokers() {
@@ -89,7 +107,7 @@ impl NewDirectories {
                 {
                     copied += target.add(source, log).map_err(failed)?;
                     done += 1;
-                    progress.show(|| format!("{done} of {total} logs taken over"));
+                    progress(format_args!("{done} of {total} logs taken over"));
                     // The caller may be waiting for a signal.
                     tokio::task::yield_now().await;
                 }
@@ -137,7 +155,7 @@ impl NewDirectories {
     }
 }
 
-impl Drop for NewDirectories {
+impl Drop for NewDirectories<'_> {
     fn drop(&mut self) {
         if self.is_finished {
             return;
@@ -148,12 +166,12 @@ impl Drop for NewDirectories {
             // ORDER: the mark allows the next attempt to remove the rest.
             let removed = remove_content(volume).and_then(|()| volume.remove_file(META_PROPERTIES));
             if let Err(error) = removed.and_then(|()| volume.remove_file(LOCK)) {
-                message!("remove {} yourself: {error}", path.display());
+                self.reporter.note(&format!("remove {} yourself: {error}", path.display()));
                 is_removed = false;
             }
         }
         if is_removed {
-            message!("everything that was written is removed again");
+            self.reporter.note("everything that was written is removed again");
         }
     }
 }

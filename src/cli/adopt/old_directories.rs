@@ -3,6 +3,7 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_base::types::BrokerId;
@@ -10,7 +11,7 @@ use ketcd_log::adopt::{OldDirectory, directory_id, directory_ids_of_broker, only
 use ketcd_metadata::backup;
 
 use super::plan::Plan;
-use crate::prelude::*;
+use super::reporter::Reporter;
 
 /// Describes in the new log directory `new` the old directories whose logs it has got. The first log
 /// directory of a broker also describes the old directories without logs.
@@ -79,8 +80,9 @@ pub fn check_adopted(data: &Path, present: &[PathBuf]) -> Outcome {
     }
 }
 
-/// Runs `--remove-old`. The logs that were left out stay.
-pub fn remove(new: &[PathBuf], is_confirmed: bool) -> Outcome {
+/// Deletes the old copies of the logs that were adopted into `new`. Unless `is_confirmed`, it only counts
+/// them. The logs that were left out stay.
+pub fn remove(new: &[PathBuf], is_confirmed: bool, reporter: &dyn Reporter) -> Outcome {
     check_served(new)?;
 
     // ORDER: all directories are checked before the first is deleted, because Kafka needs them together.
@@ -99,22 +101,13 @@ pub fn remove(new: &[PathBuf], is_confirmed: bool) -> Outcome {
     for (old, _) in &directories {
         let failed = |error: io::Error| Error::cannot_write(&old.path, &error);
         let logs: Vec<&String> = old.logs.iter().filter(|name| read::exists(&old.path.join(name))).collect();
-        message!("{}: {} to delete", old.path.display(), count(logs.len(), "log"));
+        reporter.note(&format!("{}: {} to delete", old.path.display(), count(logs.len(), "log")));
         if is_confirmed {
             old.mark_removed().map_err(failed)?;
             let volume = Volume::open(&old.path).map_err(failed)?;
             logs.iter().try_for_each(|name| volume.remove_directory(name)).map_err(failed)?;
         }
     }
-
-    message!(
-        "{}",
-        if is_confirmed {
-            "Done."
-        } else {
-            "Nothing was deleted. Add --yes, and the old broker cannot return."
-        }
-    );
     Ok(())
 }
 

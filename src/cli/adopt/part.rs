@@ -3,8 +3,9 @@
 //! all directories were here.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::Path;
+use std::path::{Path, PathBuf};
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::types::{BrokerId, TopicId, checksum};
 use ketcd_metadata::backup::Backup;
@@ -13,13 +14,11 @@ use ketcd_migration::replicas::{self, Difference, ReplicaLog, brokers_with_repli
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::AdoptArgs;
-use super::adoption::check_not_dead;
+use super::adoption::{Options, check_not_dead};
 use super::new_directory::NewDirectories;
 use super::plan::{Plan, found_logs, replica_logs};
 use super::source::SourceKind;
 use super::summary::{BrokerSummary, Summary};
-use crate::prelude::*;
 
 /// Name of the file in the new directory of a broker.
 const FILE_NAME: &str = "ketcd-part";
@@ -138,50 +137,46 @@ impl Joined {
     }
 }
 
-/// Writes the part into the directory `data`. Returns what the operator should do next.
-pub fn write_file(plan: &Plan, data: &Path) -> Outcome<String> {
-    let path = data.join(FILE_NAME);
-    let failed = |error| Error::cannot_write(&path, &error);
-    small_file::create_directory_of(&path).map_err(failed)?;
-
-    // It contains the SCRAM credentials of users.
-    small_file::replace_secret(&path, &Part::of(plan).encode()?).map_err(failed)?;
-    Ok(format!(
-        "When all brokers are taken over, collect their files on one machine: {}. Then: ketcd adopt FILE... \
-         --data NEW --yes",
-        path.display()
-    ))
+/// The result of [`write`](fn@write).
+pub struct WrittenPart {
+    pub copied_bytes: u64,
+    /// The file that describes the part.
+    pub file: PathBuf,
 }
 
-/// Writes the metadata of the cluster into an embedded etcd.
-pub async fn join_files(args: &AdoptArgs) -> Outcome {
-    let [data] = args.data.as_slice() else {
-        return Err(Error::invalid("the parts become metadata without logs, so --data takes one directory"));
-    };
-    let parts: Vec<Part> = args.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
-    let joined = Joined::of(&parts, args.dead_brokers())?;
-    // The settings of each broker were compared when its part was written.
-    let settings = args.settings.read()?;
-    if settings.knows_retention() {
-        settings.compare(&joined.metadata.image())?;
-    }
-    joined.summary.print(&args.data, args.output)?;
-    if !args.is_confirmed() {
-        return Ok(());
-    }
+/// Writes the logs of one broker into its new directories, and describes them in a file there.
+pub async fn write(options: &Options<'_>, plan: &Plan) -> Outcome<WrittenPart> {
+    let mut new = NewDirectories::take(&options.directories, &options.data, options.reporter)?;
+    let copied_bytes = new.add_logs(plan).await?;
 
-    let new = NewDirectories::take(&args.directories, &args.data)?;
-    new.add_store(&joined.metadata, Keys::of_cluster(&args.cluster)).await?;
+    let file = new.first().join(FILE_NAME);
+    let failed = |error| Error::cannot_write(&file, &error);
+    small_file::create_directory_of(&file).map_err(failed)?;
+    // It contains the SCRAM credentials of users.
+    small_file::replace_secret(&file, &Part::of(plan).encode()?).map_err(failed)?;
+
     new.finish()?;
+    Ok(WrittenPart { copied_bytes, file })
+}
 
-    let data = data.display();
-    message!(
-        "Done. Copy the metadata to your etcd: ketcd meta copy --data {data} --etcd ADDRESS --cluster NAME"
-    );
-    message!(
-        "Then start each broker on its new directory, with its old settings, that etcd and cluster.name."
-    );
-    Ok(())
+/// Reads the files of parts that `options` name, and makes up their cluster.
+pub fn join_files(options: &Options<'_>) -> Outcome<Joined> {
+    let parts: Vec<Part> = options.directories.iter().map(|path| read_file(path)).collect::<Outcome<_>>()?;
+    let joined = Joined::of(&parts, options.dead.clone())?;
+
+    // The settings of each broker were compared when its part was written.
+    let settings = options.settings.read(options.reporter)?;
+    if settings.knows_retention() {
+        settings.compare(&joined.metadata.image(), options.reporter)?;
+    }
+    Ok(joined)
+}
+
+/// Writes the metadata of the `joined` parts under `keys` into an embedded etcd in the new directory.
+pub async fn write_store(options: &Options<'_>, joined: &Joined, keys: Keys) -> Outcome {
+    let new = NewDirectories::take(&options.directories, &options.data, options.reporter)?;
+    new.add_store(&joined.metadata, keys).await?;
+    new.finish()
 }
 
 fn read_file(path: &Path) -> Outcome<Part> {

@@ -3,6 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset, TopicId, ids};
 use ketcd_log::adopt::{SourceDirectory, SourceLog};
 use ketcd_metadata::backup::Backup;
@@ -12,7 +13,6 @@ use uuid::Uuid;
 
 use super::disks::Disks;
 use super::source::{SourceCluster, SourceKind, logs_in};
-use crate::prelude::*;
 
 /// The plan of an adoption.
 pub struct Plan {

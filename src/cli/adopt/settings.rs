@@ -2,7 +2,9 @@
 //! contain neither set of settings, so the user has to pass both.
 
 use std::path::{Path, PathBuf};
+use std::sync::Arc;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_config::compare::{self, Changed, Regression};
 use ketcd_config::problem::Severity;
@@ -12,8 +14,8 @@ use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
 
 use super::dynamic;
-use crate::config::{load_options, read_properties, refuse};
-use crate::prelude::*;
+use super::reporter::Reporter;
+use crate::config::read_properties;
 
 /// Kafka 2.8 takes its address from these keys if it has no `listeners`.
 const OLD_ADDRESS_KEYS: [&str; 4] = ["port", "host.name", "advertised.port", "advertised.host.name"];
@@ -24,34 +26,23 @@ const RACK: &str = "broker.rack";
 /// Kafka's default of `log.dir`.
 const DEFAULT_OF_KAFKA: &str = "/tmp/kafka-logs";
 
-#[derive(Debug, clap::Args)]
-pub struct SettingsArgs {
-    /// Kafka's server.properties: stop if ketcd's settings would shorten a retention, or not enforce ACLs or
-    /// logins
-    #[arg(long, value_name = "FILE")]
+/// Where Kafka's settings and ketcd's come from.
+pub struct SettingsSources {
+    /// Kafka's `server.properties`.
     pub kafka_config: Option<PathBuf>,
-    /// In the place of --kafka-config: Kafka has run with its default retention of 7 days
-    #[arg(long, conflicts_with = "kafka_config")]
-    kafka_default_retention: bool,
-    /// The settings that ketcd will run with, as for `ketcd broker`; its variables count too
-    #[arg(short, long, value_name = "FILE", env = "KETCD_CONFIG")]
-    config: Option<PathBuf>,
-    /// One more of those settings (repeatable)
-    #[arg(long, value_name = "KEY=VALUE", value_parser = key_value)]
-    set: Vec<(String, String)>,
+    /// Whether the user has said, in the place of that file, that Kafka has run with its default retention.
+    pub had_default_retention: bool,
+    pub ketcd: LoadOptions,
 }
 
-impl SettingsArgs {
-    pub fn of_ketcd(&self) -> LoadOptions {
-        load_options(Mode::Broker, self.config.clone(), self.set.clone())
-    }
-
-    pub fn read(&self) -> Outcome<BothSettings> {
-        let kafka = self.kafka_config.as_deref().map(read_of_kafka).transpose()?;
+impl SettingsSources {
+    /// Reads Kafka's file, if there is one.
+    pub fn read(&self, reporter: &dyn Reporter) -> Outcome<BothSettings> {
+        let kafka = self.kafka_config.as_deref().map(|path| read_of_kafka(path, reporter)).transpose()?;
         Ok(BothSettings {
             kafka,
-            had_default_retention: self.kafka_default_retention,
-            ketcd: self.of_ketcd(),
+            had_default_retention: self.had_default_retention,
+            ketcd: self.ketcd.clone(),
         })
     }
 }
@@ -117,9 +108,9 @@ impl BothSettings {
 
     /// Fails if ketcd's settings might keep fewer records than Kafka's, or would protect them less. Otherwise
     /// returns what will differ for the cluster whose metadata is `image`.
-    pub fn compare(&self, image: &ClusterImage) -> Outcome<Vec<Difference>> {
+    pub fn compare(&self, image: &ClusterImage, reporter: &dyn Reporter) -> Outcome<Vec<Difference>> {
         let (new, problems) = config::inspect(&self.ketcd);
-        refuse_any(problems, |problem| problem.severity == Severity::Error)?;
+        refuse_any(problems, |problem| problem.severity == Severity::Error, reporter)?;
         let mut differences = match &self.kafka {
             Some(kafka) => {
                 check_no_regression(&kafka.values, &new, image).map_err(|error| error.at(&kafka.place))?;
@@ -213,8 +204,9 @@ fn unchecked() -> Difference {
 
 /// Reads Kafka's `server.properties`. ketcd ignores the keys that name a Java class, and those in
 /// [`OLD_ADDRESS_KEYS`].
-fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
-    let mut options = load_options(Mode::Broker, Some(path.to_owned()), Vec::new());
+fn read_of_kafka(path: &Path, reporter: &dyn Reporter) -> Outcome<KafkaSettings> {
+    let mut options = LoadOptions::from_process(Mode::Broker, Arc::new(read::text));
+    options.file = Some(path.to_owned());
     // `KETCD_*` and `KAFKA_*` variables configure ketcd, and must not count as Kafka's settings. `KAFKA_OPTS`
     // stays, because it may name a JAAS file.
     options.env.retain(|name, _| {
@@ -228,7 +220,8 @@ fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
         is_class || name.contains("policy.class") || OLD_ADDRESS_KEYS.contains(&name)
     };
     let plug_ins = PlugIn::all_in(&settings);
-    let left_out = read_properties(path, is_left_out)?.into_keys().filter(|name| {
+    let left_out = read_properties(path, is_left_out, |errors| reporter.refuse(errors))?;
+    let left_out = left_out.into_keys().filter(|name| {
         !settings.is_set_by_user(name) && !plug_ins.iter().any(|plug_in| name.ends_with(plug_in.key()))
     });
     let left_out = left_out.map(|name| {
@@ -241,7 +234,7 @@ fn read_of_kafka(path: &Path) -> Outcome<KafkaSettings> {
     });
     let left_out = plug_ins.iter().map(lost_plug_in).chain(left_out).collect();
 
-    refuse_any(problems, compare::prevents_comparison)?;
+    refuse_any(problems, compare::prevents_comparison, reporter)?;
     if !["zookeeper.connect", "process.roles"].iter().any(|key| settings.is_set_by_user(key)) {
         return Err(Error::failure(
             "no broker has run with this file alone: it has neither zookeeper.connect nor process.roles",
@@ -271,9 +264,9 @@ fn lost_plug_in(plug_in: &PlugIn) -> Difference {
     }
 }
 
-fn refuse_any(mut problems: Vec<Problem>, matters: fn(&Problem) -> bool) -> Outcome {
+fn refuse_any(mut problems: Vec<Problem>, matters: fn(&Problem) -> bool, reporter: &dyn Reporter) -> Outcome {
     problems.retain(matters);
-    if problems.is_empty() { Ok(()) } else { Err(refuse(&ConfigErrors { problems })) }
+    if problems.is_empty() { Ok(()) } else { Err(reporter.refuse(&ConfigErrors { problems })) }
 }
 
 fn refusal(regressions: Vec<Regression>) -> Error {

@@ -7,6 +7,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
+use ketcd_admin::prelude::*;
 use ketcd_base::net;
 use ketcd_base::types::{BrokerId, Clock};
 use ketcd_config::problem::{Problem, Severity};
@@ -21,8 +22,7 @@ use ketcd_node::options::etcd_servers;
 use ketcd_node::security::Security;
 use ketcd_node::start_error::start_error;
 
-use crate::config::refuse;
-use crate::prelude::*;
+use super::reporter::Reporter;
 
 const ENDPOINTS: &str = "etcd.endpoints";
 /// Takes the place of [`ENDPOINTS`] in Kafka's own file. Nothing connects to it.
@@ -43,14 +43,14 @@ pub struct Start {
 
 impl Start {
     /// Fails with the error of a broker that would not start with `options`.
-    pub async fn check(options: &LoadOptions) -> Outcome<Self> {
+    pub async fn check(options: &LoadOptions, reporter: &dyn Reporter) -> Outcome<Self> {
         let has_endpoints = config::inspect(options).0.is_set_by_user(ENDPOINTS);
         let mut options = options.clone();
         if !has_endpoints {
             options.flags.push(Entry::of_flag("--check", ENDPOINTS, UNKNOWN_ETCD.to_owned()));
         }
 
-        let config = config::load(&options).map_err(|errors| refuse(&errors))?;
+        let config = config::load(&options).map_err(|errors| reporter.refuse(&errors))?;
         let keys = config.broker();
         let security = Security::load(keys).await.map_err(|error| start_error(&error))?;
         if keys.admin_listen.is_some() {

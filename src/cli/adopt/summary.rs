@@ -1,43 +1,40 @@
 //! The plan as an operator sees it.
 
-use std::fmt;
-use std::path::Path;
-
+use ketcd_admin::prelude::*;
 use ketcd_base::types::BrokerId;
-use ketcd_base::types::words::bytes;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
 use serde::Deserialize;
 
 use super::plan::Plan;
 use super::source::SourceKind;
-use crate::prelude::*;
 
-/// The plan as `-o json` prints it.
+/// The numbers and the differences of a plan. `-o json` prints these fields.
 #[derive(Debug, Serialize)]
 pub struct Summary {
-    cluster_id: String,
-    from: &'static str,
-    brokers: Vec<BrokerSummary>,
-    topics: usize,
-    partitions: usize,
-    size_bytes: u64,
-    copy_bytes: u64,
-    configurations: usize,
-    users: usize,
-    access_rules: usize,
-    quotas: usize,
-    differences: Vec<Difference>,
+    pub cluster_id: String,
+    pub from: &'static str,
+    pub brokers: Vec<BrokerSummary>,
+    pub topics: usize,
+    pub partitions: usize,
+    pub size_bytes: u64,
+    pub copy_bytes: u64,
+    pub configurations: usize,
+    pub users: usize,
+    pub access_rules: usize,
+    pub quotas: usize,
+    pub differences: Vec<Difference>,
 }
 
+/// The share of one broker in a plan.
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct BrokerSummary {
-    id: i32,
-    directories: Vec<String>,
-    was_stopped_cleanly: bool,
-    logs: usize,
-    size_bytes: u64,
-    copy_bytes: u64,
+    pub id: i32,
+    pub directories: Vec<String>,
+    pub was_stopped_cleanly: bool,
+    pub logs: usize,
+    pub size_bytes: u64,
+    pub copy_bytes: u64,
 }
 
 impl BrokerSummary {
@@ -51,19 +48,6 @@ impl BrokerSummary {
             size_bytes: plan.logs_of(broker).map(|(_, log)| log.size_bytes()).sum(),
             copy_bytes: plan.disks.copy_bytes(broker),
         }
-    }
-}
-
-impl fmt::Display for BrokerSummary {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let stop = if self.was_stopped_cleanly { "stopped cleanly" } else { "was killed" };
-        write!(
-            f,
-            "broker {}: {} in {}; {stop}",
-            self.id,
-            count(self.logs, "log"),
-            self.directories.join(", ")
-        )
     }
 }
 
@@ -103,53 +87,4 @@ impl Summary {
             differences,
         }
     }
-
-    pub fn print(&self, targets: &[impl AsRef<Path>], output: OutputArgs) -> Outcome {
-        output.print(self, |_| self.text(targets))
-    }
-
-    pub fn text(&self, targets: &[impl AsRef<Path>]) -> Screen {
-        let mut text = Screen::line(format!("{} cluster {}", self.from, self.cluster_id));
-        for broker in &self.brokers {
-            text.push(format!("  {broker}"));
-        }
-
-        let targets = words::list(targets.iter().map(|path| path.as_ref().display()));
-        text = text.and("").and(format!("To be imported into {targets}"));
-        text.push(format!(
-            "  {} with {}, {}: {} linked to the old files, {} to copy",
-            count(self.topics, "topic"),
-            count(self.partitions, "partition"),
-            bytes(self.size_bytes),
-            bytes(self.size_bytes.saturating_sub(self.copy_bytes)),
-            bytes(self.copy_bytes),
-        ));
-        text.push(format!(
-            "  {}, {}, {}, {}",
-            count(self.configurations, "configuration"),
-            count(self.users, "user"),
-            count(self.access_rules, "ACL"),
-            count(self.quotas, "quota"),
-        ));
-
-        with_differences(text, &self.differences)
-    }
-}
-
-pub fn with_differences(text: Screen, differences: &[Difference]) -> Screen {
-    with_section(text, "Differs", differences)
-}
-
-/// Adds a heading and its lines. Neighbours with the same reason share a line, so that hundreds of partitions
-/// do not hide the other lines.
-pub fn with_section(mut text: Screen, heading: &str, differences: &[Difference]) -> Screen {
-    if !differences.is_empty() {
-        text = text.and("").and(heading);
-    }
-    for same in differences.chunk_by(|one, next| one.why == next.why) {
-        let [Difference { why, .. }, ..] = same else { continue };
-        let names: Vec<&str> = same.iter().map(|one| one.what.as_str()).collect();
-        text.push(format!("  {}: {why}", names.join(", ")));
-    }
-    text
 }

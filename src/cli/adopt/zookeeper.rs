@@ -1,10 +1,12 @@
 //! Reads the znodes of a Kafka cluster. Writes nothing.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
+use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
+use ketcd_admin::prelude::*;
 use ketcd_base::net::{self, relay::Relay};
 use ketcd_base::sys::files::read;
 use ketcd_base::types::{BrokerId, random, task};
@@ -16,9 +18,9 @@ use ketcd_security::sasl::jaas::JaasLocation;
 use ketcd_security::tls::TlsSettings;
 use zookeeper_client::{Client, Connector, Error as ClientError, SaslOptions};
 
+use super::reporter::Reporter;
 use super::source::Brokers;
-use crate::config::{load_options, read_properties};
-use crate::prelude::*;
+use crate::config::read_properties;
 
 const CONNECT: &str = "zookeeper.connect";
 const DEFAULT_PORT: u16 = 2181;
@@ -31,31 +33,8 @@ const REQUESTS_AT_ONCE: usize = 256;
 
 type Properties = BTreeMap<String, String>;
 
-#[derive(Debug, clap::Args)]
-pub struct ZooKeeperArgs {
-    /// Read the metadata from this ZooKeeper, which must run [default: zookeeper.connect of --kafka-config]
-    #[arg(long, value_name = "HOSTS[/CHROOT]")]
-    zookeeper: Option<String>,
-    /// File with Kafka's settings zookeeper.ssl.*; the login is the section Client of the JAAS file in
-    /// KAFKA_OPTS [default: --kafka-config]
-    #[arg(long, value_name = "FILE")]
-    zookeeper_config: Option<PathBuf>,
-}
-
-impl ZooKeeperArgs {
-    pub fn access(&self, kafka_config: Option<&Path>) -> ZooKeeperAccess {
-        let files = kafka_config.into_iter().chain(self.zookeeper_config.as_deref());
-        ZooKeeperAccess {
-            address: self.zookeeper.clone(),
-            files: files.map(Path::to_owned).collect(),
-            of_variables: Properties::new(),
-            variables: load_options(Mode::Broker, None, Vec::new()).env,
-            kind_if_registered: ErrorKind::Failed,
-        }
-    }
-}
-
 /// Where the address of ZooKeeper and the login for it come from.
+#[derive(Clone)]
 pub struct ZooKeeperAccess {
     /// The value of `--zookeeper`.
     pub address: Option<String>,
@@ -71,6 +50,17 @@ pub struct ZooKeeperAccess {
 }
 
 impl ZooKeeperAccess {
+    /// Uses the `address` and the `files` with Kafka's settings that the user has named.
+    pub fn of_command(address: Option<String>, files: Vec<PathBuf>) -> Self {
+        Self {
+            address,
+            files,
+            of_variables: Properties::new(),
+            variables: LoadOptions::from_process(Mode::Broker, Arc::new(read::text)).env,
+            kind_if_registered: ErrorKind::Failed,
+        }
+    }
+
     /// Uses the settings of a container in which Kafka has run.
     pub fn of_container(options: &LoadOptions) -> Self {
         let entries = environment::read(&options.env, &options.read, &mut Vec::new());
@@ -94,10 +84,11 @@ impl ZooKeeperAccess {
         &self,
         dead: &BTreeSet<BrokerId>,
         brokers: Brokers,
+        reporter: &dyn Reporter,
     ) -> Outcome<Option<ZooKeeperCluster>> {
         let mut properties = Properties::new();
         for file in &self.files {
-            properties.extend(read_properties(file, is_for_zookeeper)?);
+            properties.extend(read_properties(file, is_for_zookeeper, |errors| reporter.refuse(errors))?);
         }
         properties.extend(self.of_variables.clone());
         let Some(address) = self.address.as_ref().or(properties.get(CONNECT)) else { return Ok(None) };

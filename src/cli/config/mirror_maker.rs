@@ -5,7 +5,7 @@ use std::path::Path;
 
 use regex::RegexSet;
 
-use super::read_properties;
+use super::{read_properties, refuse};
 use crate::client::security::ClientSecurityArgs;
 use crate::prelude::*;
 
@@ -30,7 +30,7 @@ pub struct Flow {
 
 impl Flow {
     pub fn all_in(path: &Path) -> Outcome<Vec<Self>> {
-        let file = read_properties(path, |_| true)?;
+        let file = read_properties(path, |_| true, refuse)?;
         let enabled = file.iter().filter(|(_, value)| value.eq_ignore_ascii_case("true"));
         let flows = enabled.filter_map(|(key, _)| key.strip_suffix(".enabled")?.split_once("->"));
         let is_cluster = |alias: &str| {

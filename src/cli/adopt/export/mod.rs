@@ -3,9 +3,10 @@
 
 mod shared_files;
 
-use std::collections::{BTreeMap, BTreeSet};
-use std::path::{Path, PathBuf};
+use std::collections::BTreeSet;
+use std::path::PathBuf;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::{private, read};
@@ -15,56 +16,48 @@ use ketcd_log::format::file_names::{DEV_BUCKET, KRAFT_DIRECTORY};
 use ketcd_log::invalidate_segment_lists;
 use ketcd_metadata::backup::Backup;
 use ketcd_migration::kraft::export::{Directories, Release, export};
-use ketcd_migration::replicas::brokers_with_replicas;
+use ketcd_migration::replicas::{Difference, brokers_with_replicas};
 
 use self::shared_files::SharedFiles;
+use super::reporter::Reporter;
 use super::source::mismatches::logs_without_topic_id;
 use super::source::{
     Brokers, check_all_named, has_metadata_of_kafka, logs_in, newest_backup, newest_of, read_directories,
 };
-use crate::prelude::*;
 
-/// Options of `ketcd export-kraft`.
-#[derive(Debug, clap::Args)]
-#[command(after_help = "\
-Examples:
-  ketcd export-kraft ./ketcd-data
-  ketcd export-kraft /var/lib/ketcd --kafka 3.7
-
-Stop all brokers first, and name the directories of all of them. Then start Apache Kafka on the same \
-directories, with the same node.id. ketcd must not use them afterwards. Until Kafka has started, the command \
-can be repeated, and must be if ketcd ran again: Kafka does not start then, because __cluster_metadata-0 is \
-a file.
-
-If the brokers are on several machines, copy the file ketcd-metadata from each of them to all, and run on \
-each machine:
-  ketcd export-kraft /var/lib/ketcd --metadata broker-1 --metadata broker-2 --metadata broker-3")]
-pub struct ExportArgs {
-    /// Data directories of the stopped brokers
-    #[arg(value_name = "DIR", value_delimiter = ',', required = true)]
-    directories: Vec<PathBuf>,
-    /// The files ketcd-metadata of all brokers, if other brokers' directories are on other machines
-    #[arg(long, value_name = "FILE")]
-    metadata: Vec<PathBuf>,
-    /// The oldest version of Apache Kafka that must be able to start
-    #[arg(long, value_name = "VERSION", default_value = "4.0")]
-    kafka: Release,
+/// What an operator needs to know to start Kafka after an export.
+pub struct Exported {
+    pub topics: usize,
+    /// The ids of the brokers that form Kafka's quorum.
+    pub voters: Vec<i32>,
+    /// The exported directories, each with the id of its broker.
+    pub directories: Vec<(i32, PathBuf)>,
+    /// The buckets of the development mode in those directories. Kafka does not start beside them.
+    pub buckets: Vec<PathBuf>,
+    /// What Kafka does not get.
+    pub differences: Vec<Difference>,
 }
 
-/// Runs the command.
-pub async fn run(args: ExportArgs) -> Outcome {
-    let directories = read_directories(&args.directories, Depth::Quick, Brokers::Stopped)?;
+/// Writes the metadata for the Kafka `release` into the data directories at `paths`. If other brokers are on
+/// other machines, `backups` are the metadata files of all brokers.
+pub fn write(
+    paths: &[PathBuf],
+    backups: &[PathBuf],
+    release: Release,
+    reporter: &dyn Reporter,
+) -> Outcome<Exported> {
+    let directories = read_directories(paths, Depth::Quick, Brokers::Stopped, reporter)?;
     if let Some(error) = logs_without_topic_id(&directories).next() {
         return Err(error);
     }
     for directory in &directories {
         check(directory)?;
     }
-    let is_part = !args.metadata.is_empty();
-    if let Some(missing) = args.metadata.iter().find(|path| !read::is_file(path)) {
+    let is_part = !backups.is_empty();
+    if let Some(missing) = backups.iter().find(|path| !read::is_file(path)) {
         return Err(Error::failure("there is no such file").at(missing.display()));
     }
-    let found = if is_part { newest_of(&args.metadata) } else { newest_backup(&directories) };
+    let found = if is_part { newest_of(backups) } else { newest_backup(&directories) };
     let Some(metadata) = found? else {
         return Err(Error::failure("none of these directories has the cluster's metadata")
             .help("ketcd keeps it in the first of log.dirs: name that directory too"));
@@ -83,7 +76,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
             places.insert((log.topic_id, log.partition.partition, broker), directory.meta.directory_id);
         }
     }
-    let snapshot = export(&metadata, &places, args.kafka);
+    let snapshot = export(&metadata, &places, release);
     let shared: Vec<SharedFiles> = directories.iter().map(SharedFiles::of).collect::<Outcome<_>>()?;
     shared_files::check_space(&shared, snapshot.bytes.len() as u64)?;
 
@@ -92,7 +85,7 @@ pub async fn run(args: ExportArgs) -> Outcome {
         let failed = |error: std::io::Error| Error::cannot_write(directory.path(), &error);
         continue_as_owner_of(directory.path()).map_err(failed)?;
         let volume = Volume::open(directory.path()).map_err(failed)?;
-        shared.replace_by_copies(&volume).map_err(failed)?;
+        shared.replace_by_copies(&volume, reporter).map_err(failed)?;
         invalidate_segment_lists(&volume).map_err(failed)?;
         // Removes an earlier export: Kafka would read the snapshot with the highest offset. A broker that ran
         // since then has left a file.
@@ -109,42 +102,15 @@ pub async fn run(args: ExportArgs) -> Outcome {
             private::restrict(&directory.path().join(name)).map_err(failed)?;
         }
     }
-    for one in &snapshot.differences {
-        message!("{}: {}", one.what, one.why);
-    }
-    let stores = directories.iter().map(|directory| directory.path().join(DEV_BUCKET));
-    for store in stores.filter(|store| read::exists(store)) {
-        message!(
-            "{}: move this folder away, because Kafka accepts only those of partitions",
-            store.display()
-        );
-    }
-    let voters: Vec<i32> = brokers.union(&done).copied().collect();
-    let paths: Vec<(i32, &Path)> =
-        directories.iter().map(|directory| (directory.meta.node_id, directory.path())).collect();
-    message!(
-        "{} can be served by Apache Kafka now. The server.properties of each broker needs:",
-        count(metadata.image().topics.len(), "topic"),
-    );
-    crate::terminal::output::messages(&Screen::lines(&properties(&voters, &paths)));
-    message!("If it has metadata.log.dir, remove that: the metadata is in the first of log.dirs.");
-    Ok(())
-}
 
-/// Returns the properties that all brokers need, followed by each broker's own properties. They are listed by
-/// broker because Kafka refuses a log directory of another broker.
-fn properties(voters: &[i32], directories: &[(i32, &Path)]) -> String {
-    let voters: Vec<String> = voters.iter().map(|id| format!("{id}@HOST:9093")).collect();
-    let common =
-        format!("  process.roles=broker,controller\n  controller.quorum.voters={}", voters.join(","));
-    let mut of_brokers: BTreeMap<i32, Vec<String>> = BTreeMap::new();
-    for (broker, path) in directories {
-        of_brokers.entry(*broker).or_default().push(path.display().to_string());
-    }
-    let own = of_brokers.iter().map(|(broker, paths)| {
-        format!("and that of broker {broker}:\n  node.id={broker}\n  log.dirs={}", paths.join(","))
-    });
-    std::iter::once(common).chain(own).collect::<Vec<_>>().join("\n")
+    let buckets = directories.iter().map(|directory| directory.path().join(DEV_BUCKET));
+    Ok(Exported {
+        topics: metadata.image().topics.len(),
+        voters: brokers.union(&done).copied().collect(),
+        directories: directories.iter().map(|it| (it.meta.node_id, it.path().to_owned())).collect(),
+        buckets: buckets.filter(|bucket| read::exists(bucket)).collect(),
+        differences: snapshot.differences,
+    })
 }
 
 /// Kafka would serve only the local records of a tiered topic.
@@ -198,19 +164,4 @@ fn check(directory: &SourceDirectory) -> Outcome {
         return Err(refused("the broker was killed").help("start it once more, and stop it with SIGTERM"));
     }
     Ok(())
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn each_broker_gets_only_its_own_directories() {
-        let directories = ["/a/1", "/a/2", "/b/1"].map(Path::new);
-        let directories: Vec<_> = [1, 2, 1].into_iter().zip(directories).collect();
-        let text = properties(&[1, 2], &directories);
-        assert!(text.contains("controller.quorum.voters=1@HOST:9093,2@HOST:9093\n"), "{text}");
-        assert!(text.contains("  node.id=1\n  log.dirs=/a/1,/b/1\n"), "{text}");
-        assert!(text.ends_with("  node.id=2\n  log.dirs=/a/2"), "{text}");
-    }
 }

@@ -9,11 +9,12 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_log::adopt::{ADOPTED_FILE, SourceDirectory};
 
-use crate::prelude::*;
+use super::super::reporter::Reporter;
 
 /// Most file systems give space to a file in blocks of this size.
 const BLOCK_BYTES: u64 = 4096;
@@ -64,16 +65,16 @@ impl<'a> SharedFiles<'a> {
     }
 
     /// Replaces each file by a copy. `volume` is their directory.
-    pub fn replace_by_copies(&self, volume: &Arc<Volume>) -> io::Result<()> {
+    pub fn replace_by_copies(&self, volume: &Arc<Volume>, reporter: &dyn Reporter) -> io::Result<()> {
         if self.paths.is_empty() {
             return Ok(());
         }
 
-        message!(
+        reporter.note(&format!(
             "{}: copying {} that it shares with the old directory of its adoption",
             self.directory.path().display(),
             words::bytes(self.copy_bytes)
-        );
+        ));
         for path in &self.paths {
             volume.open_to_change(path)?;
         }

@@ -5,6 +5,7 @@
 
 use std::collections::BTreeSet;
 
+use ketcd_admin::prelude::*;
 use ketcd_base::types::{BrokerId, TopicId};
 use ketcd_log::adopt::{SourceDirectory, SourceError, SourceLog};
 use ketcd_log::format::file_names::PARTITION_METADATA;
@@ -12,7 +13,6 @@ use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::kraft::KafkaMetadata;
 
 use super::{logs_in, refused};
-use crate::prelude::*;
 
 /// Without ZooKeeper, a log has the id of its topic before its first record.
 pub fn logs_without_topic_id(directories: &[SourceDirectory]) -> impl Iterator<Item = Error> {

@@ -5,6 +5,7 @@ pub mod mismatches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
+use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::{BrokerId, Clock, TopicId, ids};
 use ketcd_config::registry::BROKER_KEYS;
@@ -25,7 +26,7 @@ use ketcd_records::segments::verify::batches_up_to;
 use serde::Deserialize;
 
 use self::mismatches::{disappeared_logs, logs_without_topic_id, missing_logs, other_topic_id};
-use crate::prelude::*;
+use super::reporter::Reporter;
 
 /// The system that wrote the directories.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
@@ -195,11 +196,11 @@ impl SourceCluster {
     }
 
     /// Reads and checks every record.
-    pub fn verify(&self) -> Outcome {
+    pub fn verify(&self, reporter: &dyn Reporter) -> Outcome {
         let logs: Vec<_> = logs_in(&self.directories).collect();
-        let mut progress = Progress::start();
+        let mut progress = reporter.progress();
         for (done, (directory, log)) in logs.iter().enumerate() {
-            progress.show(|| format!("{done} of {} logs verified", logs.len()));
+            progress(format_args!("{done} of {} logs verified", logs.len()));
             for (name, end) in log.segments() {
                 let path = directory.path().join(log.partition.to_string()).join(name);
                 match batches_up_to(&path, end) {
@@ -232,12 +233,17 @@ fn refused(error: SourceError) -> Error {
     Error::failure(error.to_string()).help(help)
 }
 
-pub fn read_directories(paths: &[PathBuf], depth: Depth, brokers: Brokers) -> Outcome<Vec<SourceDirectory>> {
-    let mut progress = Progress::start();
+pub fn read_directories(
+    paths: &[PathBuf],
+    depth: Depth,
+    brokers: Brokers,
+    reporter: &dyn Reporter,
+) -> Outcome<Vec<SourceDirectory>> {
+    let mut progress = reporter.progress();
     let mut done = 0;
     let mut each = || {
         done += 1;
-        progress.show(|| format!("{done} logs checked"));
+        progress(format_args!("{done} logs checked"));
     };
 
     let read = |path: &PathBuf| match brokers {
