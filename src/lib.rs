@@ -6,6 +6,7 @@
 #![cfg(unix)]
 
 pub use ketcd_admin as admin;
+pub use ketcd_adoption as adoption;
 pub use ketcd_base::{net, sys, telemetry, types};
 pub use ketcd_broker as broker;
 pub use ketcd_cli as cli;

@@ -1,11 +1,12 @@
-//! `ketcd export-kraft`: the way back to Apache Kafka.
+//! `ketcd export-kraft`: the way back to Apache Kafka. Its steps are in [`ketcd_adoption::export`].
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
 
+use ketcd_adoption::export;
 use ketcd_migration::kraft::export::Release;
 
-use crate::adopt::{Stderr, export};
+use crate::adopt::Stderr;
 use crate::prelude::*;
 
 /// Options of `ketcd export-kraft`.

@@ -1,7 +1,7 @@
 //! Reads and writes the metadata of Apache Kafka, so that a cluster can move from Kafka to ketcd and back.
 //!
 //! ketcd stores records in Kafka's format, so it can take over Kafka's log directories. Only the metadata
-//! must be translated. The commands `ketcd adopt` and `ketcd export-kraft` use this crate for that.
+//! must be translated. The crate `ketcd_adoption` uses this crate for that.
 //!
 //! | module | subject |
 //! |---|---|

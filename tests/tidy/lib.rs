@@ -68,7 +68,7 @@ const ACCESS_RULES: &[AccessRule] = &[
             "log/segment/extension.rs",
             // These remove only what `ketcd adopt` and `ketcd export-kraft` have written.
             "log/dirs/start.rs",
-            "cli/adopt/",
+            "adoption/",
         ],
         instead: "records are removed only through log_dir::gate (rule S14)",
     },

@@ -1,34 +1,22 @@
 //! `ketcd adopt`: takes over the data directories of a stopped cluster of Apache Kafka, or of a ketcd cluster
 //! that lost its etcd.
 //!
-//! The old directories stay unchanged: the new ones link to their segments. Everything is checked before the
-//! first file is written.
-//!
-//! Read first: [`adoption`] (the steps), [`source`] (what is there), [`plan`] (what is imported), and
-//! [`new_directory`] (how it is written). [`check`] runs the same steps while Kafka still runs.
+//! This module has the options and the output of the command. Its steps are in [`ketcd_adoption`].
 
-mod adoption;
-mod check;
-mod container;
-mod disks;
-mod dynamic;
-pub mod export;
-mod in_etcd;
-mod new_directory;
-mod old_directories;
-mod part;
-mod plan;
-mod reporter;
-mod settings;
-mod source;
-mod start;
-mod summary;
 mod text;
-mod zookeeper;
 
 use std::path::PathBuf;
 use std::time::Duration;
 
+use ketcd_adoption::in_etcd::{self, Etcd};
+use ketcd_adoption::new_directory::write_cluster;
+use ketcd_adoption::plan::Plan;
+use ketcd_adoption::reporter::{ProgressLine, Reporter};
+use ketcd_adoption::settings::SettingsSources;
+use ketcd_adoption::steps::Options;
+use ketcd_adoption::summary::Summary;
+use ketcd_adoption::zookeeper::ZooKeeperAccess;
+use ketcd_adoption::{check, container, old_directories, part};
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_base::types::words::bytes;
@@ -36,15 +24,6 @@ use ketcd_config::{ConfigErrors, LoadOptions, Mode};
 use ketcd_log::adopt::Depth;
 use ketcd_metadata::keys::Keys;
 
-use self::adoption::Options;
-use self::in_etcd::Etcd;
-pub(crate) use self::new_directory::remove_if_empty;
-use self::new_directory::write_cluster;
-use self::plan::Plan;
-use self::reporter::{ProgressLine, Reporter};
-use self::settings::SettingsSources;
-use self::summary::Summary;
-use self::zookeeper::ZooKeeperAccess;
 use super::config::{load_options, refuse};
 use super::prelude::*;
 use super::signals::StopSignals;

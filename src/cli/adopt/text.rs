@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
+use ketcd_adoption::check::Report;
+use ketcd_adoption::summary::{BrokerSummary, Summary};
 use ketcd_base::types::words::bytes;
 use ketcd_migration::replicas::Difference;
 
-use super::check::Report;
-use super::summary::{BrokerSummary, Summary};
 use crate::prelude::*;
 
 /// Prints the plan for an import into `targets`.

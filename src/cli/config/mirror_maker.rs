@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
+use ketcd_adoption::properties::read_properties;
 use regex::RegexSet;
 
-use super::{read_properties, refuse};
+use super::refuse;
 use crate::client::security::ClientSecurityArgs;
 use crate::prelude::*;
 

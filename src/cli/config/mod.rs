@@ -5,7 +5,6 @@ mod compare;
 mod dynamic;
 mod loggers;
 mod mirror_maker;
-mod properties;
 
 use std::collections::BTreeMap;
 use std::path::PathBuf;
@@ -19,7 +18,6 @@ use ketcd_config::registry::{BROKER_KEYS, TOPIC_KEYS, topic_synonym_of};
 use ketcd_config::{self as config, ConfigErrors, LoadOptions, Mode, Problem, Settings, StoreConfig};
 use ketcd_node::security::Security;
 
-pub use self::properties::read_properties;
 use super::prelude::*;
 
 /// Finds what the image `kafka` would refuse in these settings. The image is a higher layer.

@@ -5,6 +5,7 @@ use std::fmt;
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ketcd_adoption::new_directory::remove_if_empty;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::owner::owner_of;
 use ketcd_base::sys::files::{read, small_file};
@@ -14,7 +15,6 @@ use ketcd_log::format::checkpoint::MetaProperties;
 use ketcd_log::format::file_names::{META_PROPERTIES, RUN_MARKER};
 
 use super::{UNDO_COMMAND, refusal};
-use crate::adopt::remove_if_empty;
 use crate::prelude::*;
 
 /// The name of ketcd's log directory inside of Kafka's.

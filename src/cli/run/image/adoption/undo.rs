@@ -6,12 +6,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
+use ketcd_adoption::new_directory::remove_if_empty;
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_log::adopt::OldDirectory;
 
 use super::directories::{FOLDER, LogDirectories, cannot_write, identity, is_of_kafka};
-use crate::adopt::remove_if_empty;
 use crate::prelude::*;
 
 /// The folder in Kafka's log directory that keeps ketcd's earlier folders. Kafka refuses a folder whose name

@@ -33,11 +33,11 @@ use ketcd_metadata::parts::PartLease;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
 use ketcd_node::options::etcd_servers;
 
-use super::adoption::Options;
 use super::new_directory::NewDirectories;
 use super::part::{Joined, Part};
 use super::plan::Plan;
 use super::reporter::Reporter;
+use super::steps::Options;
 use super::{old_directories, start};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);

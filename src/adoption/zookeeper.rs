@@ -18,9 +18,9 @@ use ketcd_security::sasl::jaas::JaasLocation;
 use ketcd_security::tls::TlsSettings;
 use zookeeper_client::{Client, Connector, Error as ClientError, SaslOptions};
 
+use super::properties::read_properties;
 use super::reporter::Reporter;
 use super::source::Brokers;
-use crate::config::read_properties;
 
 const CONNECT: &str = "zookeeper.connect";
 const DEFAULT_PORT: u16 = 2181;

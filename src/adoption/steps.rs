@@ -44,7 +44,7 @@ impl<'a> Options<'a> {
     }
 
     /// Reads Kafka's settings, and returns the adoption of the named directories.
-    pub(super) fn adoption(&self) -> Outcome<Adoption<'a>> {
+    pub(crate) fn adoption(&self) -> Outcome<Adoption<'a>> {
         Ok(Adoption {
             old: self.directories.clone(),
             dead: self.dead.clone(),

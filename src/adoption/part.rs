@@ -14,10 +14,10 @@ use ketcd_migration::replicas::{self, Difference, ReplicaLog, brokers_with_repli
 use serde::Deserialize;
 use uuid::Uuid;
 
-use super::adoption::{Options, check_not_dead};
 use super::new_directory::NewDirectories;
 use super::plan::{Plan, found_logs, replica_logs};
 use super::source::SourceKind;
+use super::steps::{Options, check_not_dead};
 use super::summary::{BrokerSummary, Summary};
 
 /// Name of the file in the new directory of a broker.

@@ -9,11 +9,11 @@ use ketcd_log::adopt::Depth;
 use ketcd_metadata::keys::Keys;
 use ketcd_migration::replicas::brokers_with_replicas;
 
-use super::adoption::Adoption;
 use super::plan::Plan;
 use super::reporter::Reporter;
 use super::settings::BothSettings;
 use super::start::{self, Start};
+use super::steps::Adoption;
 use super::zookeeper::ZooKeeperAccess;
 
 /// Makes the plan for a Kafka cluster of one broker in the `old` log directories, for a broker that will

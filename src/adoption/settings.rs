@@ -14,8 +14,8 @@ use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
 
 use super::dynamic;
+use super::properties::read_properties;
 use super::reporter::Reporter;
-use crate::config::read_properties;
 
 /// Kafka 2.8 takes its address from these keys if it has no `listeners`.
 const OLD_ADDRESS_KEYS: [&str; 4] = ["port", "host.name", "advertised.port", "advertised.host.name"];

@@ -18,12 +18,12 @@ use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::mode::MetadataSource;
 use ketcd_migration::replicas::{self, Difference, brokers_with_replicas};
 
-use super::adoption::{Adoption, Options};
 use super::disks::{Disks, check_creatable, is_on_same_mount};
 use super::in_etcd;
 use super::new_directory::check_access;
 use super::source::{Brokers, SourceCluster};
 use super::start::{self, Start};
+use super::steps::{Adoption, Options};
 
 /// The time that a running Kafka gets to create or delete the logs that its metadata has announced.
 const SETTLES_WITHIN: Duration = Duration::from_secs(2);

@@ -14,7 +14,7 @@ use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_log::adopt::{ADOPTED_FILE, SourceDirectory};
 
-use super::super::reporter::Reporter;
+use crate::reporter::Reporter;
 
 /// Most file systems give space to a file in blocks of this size.
 const BLOCK_BYTES: u64 = 4096;
