@@ -11,7 +11,8 @@ use ketcd_base::telemetry::labels::CloseLabel;
 use tokio::task::{Unconstrained, unconstrained};
 use tokio::time::{Sleep, sleep};
 
-use super::{ConnectionTask, Holding, Incoming, NextRequest, Phase};
+use super::requests::{Incoming, NextRequest};
+use super::{ConnectionTask, Holding, Phase};
 use crate::budget::FrameMemory;
 use crate::close_reason::CloseEvent;
 use crate::identify::IDENTIFIED_WITHIN;

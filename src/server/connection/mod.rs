@@ -7,40 +7,34 @@
 
 mod deadlines;
 mod placement;
+mod requests;
 
-use std::panic::AssertUnwindSafe;
 use std::pin::Pin;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::task::{Context, Poll, ready};
+use std::task::{Context, Poll};
 use std::time::Duration;
 
-use bytes::Bytes;
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_base::telemetry::metrics::{self, Flow};
-use ketcd_base::types::memory::HeldMemory;
-use ketcd_handlers::{CloseReason, Concurrency, Connection, Reply, Response};
-use ketcd_security::stream::{self, Stream};
+use ketcd_handlers::{CloseReason, Connection, Response};
+use ketcd_security::stream::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
 use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use self::deadlines::Timer;
 pub(super) use self::placement::Placement;
-use super::budget::{FrameMemory, FromAddress, OWN_BYTES};
+use self::requests::{Incoming, NextRequest, Stopped};
+use super::budget::FromAddress;
 use super::close_reason::CloseEvent;
 use super::frames::FrameReader;
 use super::identify::IDENTIFIED_WITHIN;
 use super::lifecycle::ServerState;
-use super::pending::{Panicked, RequestFrame};
 use super::pipeline::{Pipeline, WRITE_BYTES_MAX, Written};
 use super::usage::UsageGuard;
-use super::wrong_protocol::{REQUEST_BYTES_MIN, frame_length};
 
 /// Maximum number of requests started in one poll.
 const POLL_REQUESTS_MAX: usize = 256;
-
-/// Maximum size of a request before the client is authenticated (rule X2).
-const LOGIN_BYTES_MAX: usize = 128 << 10;
 
 /// Maximum number of bytes received in one poll.
 const POLL_BYTES_MAX: usize = 2 << 20;
@@ -79,55 +73,11 @@ impl PollBudget {
     }
 }
 
-/// Why [`ConnectionTask::start_requests`] stopped.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Stopped {
-    /// The rest of the next frame has not arrived.
-    NeedsBytes,
-    /// The connection has too many requests in flight.
-    Full,
-    /// The next request waits for memory, which wakes the task.
-    NoMemory,
-    /// The next request must wait until earlier ones are answered.
-    Waits,
-    /// The client has used up a quota.
-    Muted,
-    /// The budget of this poll is used up.
-    Yielded,
-}
-
-/// The next request, until it starts.
-enum NextRequest {
-    /// Its length has not arrived.
-    Unknown,
-    Arriving(Incoming),
-    /// It waits until [`Pipeline::admits`] accepts it.
-    Arrived(Arrived),
-}
-
-/// The frame being received.
-#[derive(Debug)]
-struct Incoming {
-    length: usize,
-    /// When it started, or when reading resumed after a pause of this broker.
-    since: Duration,
-    /// This broker has paused reading, so the client cannot be late.
-    is_paused: bool,
-    /// `None` until it exceeds the connection's own bytes.
-    memory: Option<FrameMemory>,
-}
-
 #[derive(Debug, Clone, Copy)]
 struct Holding {
     since: Duration,
     /// The size of the unsent responses at that time.
     bytes: usize,
-}
-
-struct Arrived {
-    concurrency: Concurrency,
-    frame: Bytes,
-    memory: Option<HeldMemory>,
 }
 
 /// Counts a response that is ready against the limit for large responses.
@@ -292,161 +242,6 @@ impl ConnectionTask {
         }
     }
 
-    /// Whether the connection has too many requests in flight.
-    fn is_full(&self) -> bool {
-        let options = &self.shared.options;
-        self.pipeline.requests() >= options.requests_in_flight_max
-            || self.frames_bytes + self.pipeline.response_bytes() >= options.bytes_in_flight_max
-            || (self.unread_since.is_some() && self.unread.sum() > options.unread_bytes_max)
-    }
-
-    /// Whether the client has used up a quota.
-    fn is_muted(&mut self) -> bool {
-        let pause = self.pipeline.take_pause();
-        if !pause.is_zero() {
-            self.muted_until = self.muted_until.max(self.now.saturating_add(pause));
-        }
-        self.muted_until > self.now
-    }
-
-    /// Whether earlier requests allow the next one to start.
-    fn may_start(&self) -> bool {
-        match &self.next {
-            NextRequest::Arrived(request) => {
-                self.pipeline.admits(request.concurrency)
-                    && !self.connection.awaits_memory.load(Ordering::Relaxed)
-            }
-            NextRequest::Unknown | NextRequest::Arriving(_) => true,
-        }
-    }
-
-    /// Starts the received requests in order.
-    fn start_requests(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> Stopped {
-        while matches!(self.phase, Phase::Open) {
-            if self.is_full() {
-                return Stopped::Full;
-            }
-            if budget.requests == 0 {
-                return Stopped::Yielded;
-            }
-            if !self.may_start() {
-                return Stopped::Waits;
-            }
-            if self.is_muted() {
-                return Stopped::Muted;
-            }
-
-            if matches!(self.next, NextRequest::Arrived(_))
-                && let NextRequest::Arrived(request) = std::mem::replace(&mut self.next, NextRequest::Unknown)
-            {
-                budget.requests -= 1;
-                self.start(request);
-                continue;
-            }
-
-            let Some(length) = self.next_length() else { return Stopped::NeedsBytes };
-            if self.reader.arrived(length) == length && self.poll_memory(cx, length).is_pending() {
-                return Stopped::NoMemory;
-            }
-
-            let Some(frame) = self.reader.take(length) else { return Stopped::NeedsBytes };
-            let concurrency = self.shared.service.concurrency(&frame);
-            let memory =
-                self.incoming().and_then(|incoming| incoming.memory.take()).map(FrameMemory::complete);
-            self.next = NextRequest::Arrived(Arrived { concurrency, frame, memory });
-            self.is_first_frame = false;
-        }
-        Stopped::NeedsBytes
-    }
-
-    /// The frame being received.
-    const fn incoming(&mut self) -> Option<&mut Incoming> {
-        match &mut self.next {
-            NextRequest::Arriving(incoming) => Some(incoming),
-            NextRequest::Unknown | NextRequest::Arrived(_) => None,
-        }
-    }
-
-    /// The length of the frame being received; `None` if the length has not arrived or is invalid.
-    fn next_length(&mut self) -> Option<usize> {
-        if let Some(incoming) = self.incoming() {
-            return Some(incoming.length);
-        }
-
-        let prefix = self.reader.prefix()?;
-        let mut length_max = self.shared.options.request_bytes_max;
-        if !self.connection.login.is_authenticated() {
-            length_max = length_max.min(LOGIN_BYTES_MAX);
-        }
-        // A token without a header may be a short password.
-        let length_min = if self.connection.login.has_bare_tokens() { 1 } else { REQUEST_BYTES_MIN };
-        let lengths = length_min..=length_max;
-        let budget = self.shared.budget.frame_bytes_max();
-
-        match frame_length(prefix, self.is_first_frame, lengths, budget) {
-            Ok(length) => {
-                let incoming = Incoming { length, since: self.now, is_paused: false, memory: None };
-                self.next = NextRequest::Arriving(incoming);
-                Some(length)
-            }
-            Err(refusal) => {
-                let ending = CloseEvent::logged(CloseLabel::NotKafka, refusal.to_string(), refusal.hint());
-                self.drain(ending, HALF_CLOSED_GRACE);
-                None
-            }
-        }
-    }
-
-    /// Ready when memory is reserved for the received frame.
-    fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<()> {
-        let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Ready(()) };
-        if incoming.memory.is_none() && self.frames_bytes + length <= OWN_BYTES {
-            return Poll::Ready(());
-        }
-
-        let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
-        incoming.memory.get_or_insert_with(new).poll_whole(cx, length)
-    }
-
-    fn start(&mut self, Arrived { concurrency, frame, memory }: Arrived) {
-        let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
-        let bytes = frame.len();
-        self.frames_bytes += bytes;
-        self.placement.carries_records |= concurrency != Concurrency::Exclusive;
-
-        let service = &self.shared.service;
-        let connection = &self.connection;
-        let call = || match service.call(connection, frame) {
-            Reply::Ready(Ok(response)) => Reply::Ready(admit(&self.shared, connection, response)),
-            reply => reply,
-        };
-        match std::panic::catch_unwind(AssertUnwindSafe(call)) {
-            Ok(Reply::Ready(Ok(response))) => {
-                self.release_frames(bytes);
-                self.pipeline.push_ready(api_key, self.now, response);
-            }
-            Ok(Reply::Pending(response)) => {
-                let memory = if service.keeps_frame(api_key) { memory } else { None };
-                let frame = RequestFrame { bytes, _memory: memory };
-                self.pipeline.push_pending(api_key, concurrency, self.now, frame, response);
-            }
-            Ok(Reply::Ready(Err(reason))) => {
-                self.release_frames(bytes);
-                self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
-            }
-            Err(payload) => {
-                self.release_frames(bytes);
-                let panicked = Panicked::new(api_key, payload.as_ref());
-                self.drain(CloseEvent::panicked(&panicked), HALF_CLOSED_GRACE);
-            }
-        }
-    }
-
-    /// Releases the memory of frames whose responses are ready.
-    fn release_frames(&mut self, bytes: usize) {
-        self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
-    }
-
     fn write(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> std::io::Result<Written> {
         if self.pipeline.is_empty() && !self.needs_flush {
             return Ok(Written::All);
@@ -475,35 +270,6 @@ impl ConnectionTask {
             Written::Yielded => {}
         }
         Ok(written)
-    }
-
-    fn poll_receive(&mut self, cx: &mut Context<'_>) -> Poll<std::io::Result<usize>> {
-        if self.reader.holds_nothing() {
-            ready!(stream::poll_read_ready(&mut self.stream, cx))?;
-        }
-        let Some((arrived, length)) = self.reader.large() else {
-            return self.reader.poll_receive(cx, &mut self.stream, usize::MAX);
-        };
-
-        // Reserve no memory for an announced length before data arrives.
-        ready!(stream::poll_read_ready(&mut self.stream, cx))?;
-        let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Pending };
-        let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
-        let memory = incoming.memory.get_or_insert_with(new);
-        if self.reader.trusts(length) {
-            memory.try_cover_whole(&self.address, length);
-        }
-        let Poll::Ready(room) = memory.poll_room(cx, &self.address, arrived, length) else {
-            incoming.is_paused = true;
-            return Poll::Pending;
-        };
-
-        if memory.is_whole() {
-            self.reader.allocate_whole();
-        }
-        let received = self.reader.poll_receive(cx, &mut self.stream, room);
-        memory.received(self.reader.arrived(length));
-        received
     }
 
     /// Accepts no more requests. The connection ends when all pending responses are sent, or after `grace`.
