@@ -176,7 +176,10 @@ impl Broker {
                     replicas.clone(),
                 ),
                 metadata_responses: MetadataResponseCache::default(),
-                request_memory: RequestMemory::new(cx.broker_config().queued_max_request_bytes),
+                request_memory: RequestMemory::new(
+                    cx.broker_config().queued_max_request_bytes,
+                    cx.broker_config().memory_limit_bytes,
+                ),
                 cx,
                 peers,
                 strays,

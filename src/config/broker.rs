@@ -68,7 +68,7 @@ pub fn build(
         initial_topics: initial_topics::read(settings, problems),
         queued_max_request_bytes: queued
             .filter(|bytes| *bytes > 0)
-            .unwrap_or(MemoryPool::Requests.of(memory_limit_bytes)),
+            .unwrap_or(MemoryPool::Frames.of(memory_limit_bytes)),
         memory_limit_bytes,
         log_dirs: log_dirs(settings),
         admin_listen: socket_address(settings, "admin.listen", problems),
@@ -85,11 +85,6 @@ impl BrokerConfig {
     /// `data.threads`, or the number of cores.
     pub fn data_thread_count(&self) -> usize {
         self.data_threads.unwrap_or_else(|| std::thread::available_parallelism().map_or(1, usize::from))
-    }
-
-    /// The memory limit for the responses that clients have not read yet.
-    pub const fn unsent_response_bytes_max(&self) -> usize {
-        self.queued_max_request_bytes / 2
     }
 }
 

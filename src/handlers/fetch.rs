@@ -263,8 +263,8 @@ impl<'a> ResponseBuilder<'a> {
         };
         Response {
             files: self.files,
-            remote_bytes: self.remote_bytes,
-            exempt_bytes: self.bytes,
+            mapped_bytes: self.bytes - self.remote_bytes,
+            shared_bytes: self.remote_bytes,
             ..encode(self.context, &body)
         }
     }

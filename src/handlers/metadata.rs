@@ -95,7 +95,7 @@ fn handle(mut request: MetadataRequest, context: RequestContext, access: Access)
 /// which is this client's own.
 fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<Response, CloseReason> {
     let Body { encoded: CachedMetadata { mut body, errors }, is_shared } = encoded?;
-    let exempt_bytes = if is_shared { body.len() } else { 0 };
+    let shared_bytes = if is_shared { body.len() } else { 0 };
     errors.iter().for_each(|code| metrics::request_error(MetadataRequest::KEY, *code));
     let mut writer = Writer::new(FRAME_BYTES, context.version, false);
     writer.begin_response(MetadataRequest::KEY, context.correlation_id);
@@ -105,7 +105,7 @@ fn frame(context: &RequestContext, encoded: Encoded, pause: Duration) -> Result<
     }
     writer.pieces(&[body]);
     let then_close = context.close_if_outdated(!errors.is_empty());
-    Ok(Response { chunks: writer.finish_frame(), exempt_bytes, then_close, pause, ..Response::default() })
+    Ok(Response { chunks: writer.finish_frame(), shared_bytes, then_close, pause, ..Response::default() })
 }
 
 /// Creates a topic on request. An internal topic is created with the settings that its coordinator needs.

@@ -150,7 +150,7 @@ fn respond(
     count_errors(<ShareFetch as Request>::KEY, &body);
     Response {
         chunks: body.encode_frame(context.version, context.correlation_id),
-        exempt_bytes: record_bytes,
+        shared_bytes: record_bytes,
         pause,
         ..Response::default()
     }

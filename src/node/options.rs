@@ -46,7 +46,6 @@ pub fn server(config: &Config, security: &Security, clock: &Clock) -> ServerOpti
         data_threads: keys.data_thread_count(),
         request_bytes_max: keys.socket_request_max_bytes,
         queued_bytes_max: keys.queued_max_request_bytes,
-        unread_bytes_max: keys.unsent_response_bytes_max(),
         idle_timeout: keys.connections_max_idle.unwrap_or(Duration::MAX),
         connections_max: connections_max(configured, sys::host::limits()),
         connections_burst: keys.quotas.burst(),

@@ -27,7 +27,8 @@
 //! Large buffers, such as the frames of requests, each have a fixed part of the memory limit of the control
 //! group or the machine. [`ketcd_base::types::memory`] lists these parts. Memory is counted when it is used,
 //! not when it is announced: the length at the start of a frame allocates nothing before the data arrives.
-//! Every queue is bounded, and a panic in a handler ends only that connection.
+//! Each request has one [reservation](ketcd_broker::requests::reservation), from its frame to the last byte
+//! of its response. Every queue is bounded, and a panic in a handler ends only that connection.
 //!
 //! # What the data threads share
 //!
@@ -37,7 +38,7 @@
 //! | shared by all threads | used by | held for |
 //! |---|---|---|
 //! | the reference counts of the broker and the metadata image | each request | an atomic operation |
-//! | the counters of the memory budget | each request | an atomic operation |
+//! | the counters of the memory budget | a large request or response | an atomic operation |
 //! | the lock of the fetch sessions | a Fetch that has or wants a session | a look-up |
 //! | the lock of the quotas | a request of a client with a quota | a look-up |
 //! | the lock of the queued transaction checks | a transaction's first batch in a partition | a look-up |

@@ -3,7 +3,7 @@
 use std::fmt;
 use std::net::{IpAddr, SocketAddr, TcpListener};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
@@ -21,7 +21,6 @@ use tokio_util::sync::CancellationToken;
 use super::acceptor;
 use super::admission::Admission;
 use super::budget::Budget;
-use super::budget::large_responses::LargeResponses;
 use super::listener::{BoundListener, ServerError, bind, listen};
 use super::options::ServerOptions;
 use super::runtimes::DataRuntimes;
@@ -37,9 +36,6 @@ pub(super) struct ServerState {
     pub(super) service: Arc<dyn Service>,
     pub(super) options: ServerOptions,
     pub(super) budget: Arc<Budget>,
-    /// Size of the responses that clients have not read.
-    pub(super) unread: Arc<AtomicUsize>,
-    pub(super) large_responses: LargeResponses,
     pub(super) admission: Arc<Admission>,
     pub(super) close_log: LineLimit<(IpAddr, &'static str)>,
     /// Accepted connections, for `max.connection.creation.rate`.
@@ -143,8 +139,6 @@ impl BoundServer {
         let shared = Arc::new(ServerState {
             service,
             budget: budget.clone(),
-            unread: Arc::default(),
-            large_responses: LargeResponses::new(options.unread_bytes_max),
             admission: Arc::new(Admission::new(options.connections_max, options.connection_limits.clone())),
             close_log: LineLimit::default(),
             accepted: Mutex::default(),

@@ -84,12 +84,9 @@ pub struct ServerOptions {
     /// memory, the limit is a third of that, plus one second per 10 MiB.
     pub frame_timeout: Duration,
     /// Maximum time in which a client reads nothing of a pending response. A consumer may process records for
-    /// `max.poll.interval.ms` before it reads on. If all clients together have more than `unread_bytes_max`
-    /// unread, the limit is 1/30 of it.
+    /// `max.poll.interval.ms` before it reads on. If its responses are in a part of the memory that is
+    /// overdrawn, the limit is 1/30 of it.
     pub unread_timeout: Duration,
-    /// Memory limit for unread responses. Above it, `unread_timeout` is shorter, and a further large response
-    /// closes its connection.
-    pub unread_bytes_max: usize,
     /// The most connections that the process has files for, whatever `max.connections` is.
     pub connections_max: usize,
     /// The configured limits, which can change while the server runs.
@@ -115,7 +112,6 @@ impl ServerOptions {
             idle_timeout: Duration::from_secs(600),
             frame_timeout: Duration::from_secs(30),
             unread_timeout: Duration::from_secs(300),
-            unread_bytes_max: 256 << 20,
             connections_max: 20_000,
             connection_limits: watch::channel(ConnectionLimits::default()).1,
             connections_burst: Duration::from_secs(11),

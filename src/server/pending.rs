@@ -9,7 +9,7 @@ use std::task::{Context, Poll};
 use futures_util::future::BoxFuture;
 use futures_util::stream::FuturesUnordered;
 use futures_util::{FutureExt as _, StreamExt as _};
-use ketcd_base::types::memory::HeldMemory;
+use ketcd_broker::requests::reservation::Reservation;
 use ketcd_handlers::{CloseReason, Response};
 
 /// A panic of a handler.
@@ -30,26 +30,24 @@ impl Panicked {
     }
 }
 
-/// The frame of a request whose response is not ready.
-#[derive(Debug)]
-pub(super) struct RequestFrame {
-    pub(super) bytes: usize,
-    /// Released when the response is ready, not when it is sent: a client that does not read must not use up
-    /// the budget.
-    pub(super) _memory: Option<HeldMemory>,
+/// What a request holds while its response is not ready.
+#[derive(Debug, Default)]
+pub(super) struct RequestHolds {
+    pub(super) frame_bytes: usize,
+    pub(super) reservation: Reservation,
 }
 
 pub(super) struct ReadyResponse {
     /// The number of its request on the connection.
     pub(super) number: u64,
-    pub(super) frame_bytes: usize,
+    pub(super) holds: RequestHolds,
     pub(super) response: Result<Response, CloseReason>,
 }
 
 struct PendingResponse {
     number: u64,
     api_key: i16,
-    frame: RequestFrame,
+    holds: RequestHolds,
     response: BoxFuture<'static, Result<Response, CloseReason>>,
 }
 
@@ -60,7 +58,7 @@ impl Future for PendingResponse {
         let this = &mut *self;
         match std::panic::catch_unwind(AssertUnwindSafe(|| this.response.as_mut().poll(cx))) {
             Ok(polled) => polled.map(|response| {
-                Ok(ReadyResponse { number: this.number, frame_bytes: this.frame.bytes, response })
+                Ok(ReadyResponse { number: this.number, holds: std::mem::take(&mut this.holds), response })
             }),
             Err(payload) => Poll::Ready(Err(Panicked::new(this.api_key, payload.as_ref()))),
         }
@@ -84,10 +82,10 @@ impl PendingResponses {
         &mut self,
         number: u64,
         api_key: i16,
-        frame: RequestFrame,
+        holds: RequestHolds,
         response: BoxFuture<'static, Result<Response, CloseReason>>,
     ) {
-        let pending = PendingResponse { number, api_key, frame, response };
+        let pending = PendingResponse { number, api_key, holds, response };
         if self.is_empty() {
             self.first = Some(pending);
         } else {

@@ -2,7 +2,7 @@
 //! ([`Concurrency`]), and responses are sent in the order of the requests.
 //!
 //! A response that is not ready immediately waits in [`PendingResponses`]. Consecutive ready responses are
-//! sent together ([`Outgoing`]).
+//! sent together ([`Outgoing`]). The reservation of a request stays with its response ([`UnsentMemory`]).
 
 use std::collections::VecDeque;
 use std::io;
@@ -11,11 +11,12 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ketcd_base::telemetry::metrics::{self, Flow};
+use ketcd_broker::requests::reservation::Reservation;
 use ketcd_handlers::{CloseReason, Concurrency, Response};
-use ketcd_protocol::messages::fetch_response::FETCH_KEY;
 
+use super::budget::unsent::{Backlog, UnsentMemory};
 use super::outgoing::{Destination, Outgoing};
-use super::pending::{Panicked, PendingResponses, RequestFrame};
+use super::pending::{Panicked, PendingResponses, ReadyResponse, RequestHolds};
 
 /// The most bytes of one write, and of all writes in one poll of a connection, so that other connections are
 /// not starved.
@@ -30,11 +31,11 @@ struct InFlightRequest {
     response: Option<Response>,
 }
 
-/// Memory used by a response. Fetched records are slices of mapped files, which the system can evict, unless
-/// they come from the bucket.
-fn memory_bytes(api_key: i16, response: &Response) -> usize {
-    if api_key == FETCH_KEY { response.remote_bytes } else { response.size_bytes() }
-}
+/// Resizes a reservation to its response and returns the time, or refuses the response. The pipeline calls it
+/// only for a response that exceeds the connection's own bytes.
+pub(super) trait Resize: Fn(&mut Reservation, &Response) -> Result<Duration, CloseReason> {}
+
+impl<F: Fn(&mut Reservation, &Response) -> Result<Duration, CloseReason>> Resize for F {}
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -65,13 +66,7 @@ pub(super) struct Pipeline {
     outgoing: Outgoing,
     /// Size of the responses in `slots` that wait for an older one.
     waiting_bytes: usize,
-    /// The part of `waiting_bytes` that uses memory.
-    waiting_memory_bytes: usize,
-    /// Memory of the responses added to `outgoing` since it was last empty.
-    outgoing_memory_bytes: usize,
-    /// Whether a response that [holds memory](Response::holds_memory) was added to `outgoing` since it was
-    /// last empty.
-    outgoing_holds_memory: bool,
+    unsent: UnsentMemory,
 }
 
 impl Pipeline {
@@ -85,17 +80,9 @@ impl Pipeline {
         self.outgoing.size_bytes() + self.waiting_bytes
     }
 
-    /// Maximum memory of the unsent responses.
-    pub(super) const fn memory_bytes(&self) -> usize {
-        self.waiting_memory_bytes + self.outgoing_memory_bytes
-    }
-
-    /// Whether an unsent response holds memory that other clients may need. That can also be a response that
-    /// waits behind a fetch.
-    pub(super) fn holds_memory(&self) -> bool {
-        let mut waiting = self.slots.iter().filter_map(|slot| slot.response.as_ref());
-        self.outgoing_holds_memory
-            || (self.waiting_bytes > 0 && waiting.any(|response| response.holds_memory))
+    /// The memory of the unsent responses.
+    pub(super) const fn unsent(&self) -> &UnsentMemory {
+        &self.unsent
     }
 
     /// Whether a request may start while earlier ones are not answered.
@@ -132,11 +119,24 @@ impl Pipeline {
         self.slots.is_empty() && !self.has_outgoing()
     }
 
-    /// Adds the next request, with its response.
-    pub(super) fn push_ready(&mut self, api_key: i16, received_at: Duration, mut response: Response) {
-        self.note_ready(api_key, &mut response);
+    /// The number that the next request gets.
+    fn next_number(&self) -> u64 {
+        self.first_number + self.slots.len() as u64
+    }
+
+    /// Adds the next request, with its response. Fails if there is no memory to keep the response.
+    pub(super) fn push_ready(
+        &mut self,
+        api_key: i16,
+        received_at: Duration,
+        mut response: Response,
+        reservation: Reservation,
+        resize: &impl Resize,
+    ) -> Result<(), CloseReason> {
+        self.note_ready(self.next_number(), &mut response, reservation, resize)?;
         let concurrency = Concurrency::Exclusive;
         self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: Some(response) });
+        Ok(())
     }
 
     /// Adds the next request, whose response is not ready.
@@ -145,45 +145,56 @@ impl Pipeline {
         api_key: i16,
         concurrency: Concurrency,
         received_at: Duration,
-        frame: RequestFrame,
+        holds: RequestHolds,
         response: BoxFuture<'static, Result<Response, CloseReason>>,
     ) {
-        let number = self.first_number + self.slots.len() as u64;
+        let number = self.next_number();
         self.appends += usize::from(concurrency == Concurrency::Append);
         self.exclusive |= concurrency == Concurrency::Exclusive;
         self.slots.push_back(InFlightRequest { api_key, concurrency, received_at, response: None });
-        self.pending.push(number, api_key, frame, response);
+        self.pending.push(number, api_key, holds, response);
     }
 
-    /// Polls the responses, and passes each that is ready through `admit`. Returns the size of the frames
-    /// that are no longer needed.
+    /// Polls the responses that were not ready. Returns the size of the frames that are no longer needed.
     pub(super) fn poll_responses(
         &mut self,
         cx: &mut Context<'_>,
-        admit: impl Fn(Response) -> Result<Response, CloseReason>,
+        resize: &impl Resize,
     ) -> Result<usize, Panicked> {
         let mut frame_bytes_done = 0;
         while let Some(done) = self.pending.take_ready(cx)? {
-            frame_bytes_done += done.frame_bytes;
-            self.fill_slot(done.number, done.response.and_then(&admit));
+            frame_bytes_done += done.holds.frame_bytes;
+            self.fill_slot(done, resize);
         }
         Ok(frame_bytes_done)
     }
 
     /// Counts a response that waits in its slot, and takes over what it asks of the connection.
     #[inline]
-    fn note_ready(&mut self, api_key: i16, response: &mut Response) {
+    fn note_ready(
+        &mut self,
+        number: u64,
+        response: &mut Response,
+        mut reservation: Reservation,
+        resize: &impl Resize,
+    ) -> Result<(), CloseReason> {
+        let bytes = response.size_bytes();
+        if !self.unsent.try_own(bytes.saturating_sub(response.mapped_bytes)) {
+            let since = resize(&mut reservation, response)?;
+            self.unsent.keep(number, reservation, Backlog { since, bytes: self.response_bytes() + bytes });
+        }
+
         self.closing = response.then_close.take().or(self.closing.take());
         self.pause = self.pause.max(response.pause);
-        self.waiting_bytes += response.size_bytes();
-        self.waiting_memory_bytes += memory_bytes(api_key, response);
+        self.waiting_bytes += bytes;
+        Ok(())
     }
 
-    fn fill_slot(&mut self, number: u64, response: Result<Response, CloseReason>) {
+    fn fill_slot(&mut self, ReadyResponse { number, holds, response }: ReadyResponse, resize: &impl Resize) {
         // Without a slot, an earlier request has ended the connection.
         let index = number.checked_sub(self.first_number).and_then(|index| usize::try_from(index).ok());
         let Some(index) = index else { return };
-        let Some(&InFlightRequest { api_key, concurrency, .. }) = self.slots.get(index) else { return };
+        let Some(&InFlightRequest { concurrency, .. }) = self.slots.get(index) else { return };
 
         match concurrency {
             Concurrency::Exclusive => self.exclusive = false,
@@ -191,27 +202,27 @@ impl Pipeline {
             Concurrency::Read => {}
         }
 
-        match response {
-            Ok(mut response) => {
-                self.note_ready(api_key, &mut response);
-                if let Some(slot) = self.slots.get_mut(index) {
-                    slot.response = Some(response);
+        let refusal = match response {
+            Ok(mut response) => match self.note_ready(number, &mut response, holds.reservation, resize) {
+                Ok(()) => {
+                    if let Some(slot) = self.slots.get_mut(index) {
+                        slot.response = Some(response);
+                    }
+                    return;
                 }
-            }
-            Err(reason) => {
-                self.drop_slots_from(index);
-                self.closing = Some(reason);
-            }
-        }
+                Err(reason) => reason,
+            },
+            Err(reason) => reason,
+        };
+        self.drop_slots_from(index);
+        self.closing = Some(refusal);
     }
 
     fn drop_slots_from(&mut self, index: usize) {
-        for slot in self.slots.drain(index..) {
-            if let Some(response) = slot.response {
-                self.waiting_bytes -= response.size_bytes();
-                self.waiting_memory_bytes -= memory_bytes(slot.api_key, &response);
-            }
+        for response in self.slots.drain(index..).filter_map(|slot| slot.response) {
+            self.waiting_bytes -= response.size_bytes();
         }
+        self.unsent.release_from(self.next_number());
     }
 
     /// Queues the responses that are next in order, at most the bytes of one poll.
@@ -221,14 +232,9 @@ impl Pipeline {
             let Some(response) = slot.response.take() else { return };
             metrics::request_done(slot.api_key, now.saturating_sub(slot.received_at));
 
-            let bytes = response.size_bytes();
-            let memory_bytes = memory_bytes(slot.api_key, &response);
-            self.waiting_bytes -= bytes;
-            self.waiting_memory_bytes -= memory_bytes;
-            self.outgoing_memory_bytes += memory_bytes;
-
-            self.outgoing_holds_memory |= response.holds_memory;
+            self.waiting_bytes -= response.size_bytes();
             self.outgoing.push(response);
+            self.unsent.queued(self.first_number, self.outgoing.size_bytes());
             self.slots.pop_front();
             self.first_number += 1;
         }
@@ -245,8 +251,9 @@ impl Pipeline {
         loop {
             self.queue_ready(now);
             if !self.has_outgoing() {
-                self.outgoing_memory_bytes = 0;
-                self.outgoing_holds_memory = false;
+                if self.waiting_bytes == 0 {
+                    self.unsent.all_sent();
+                }
                 self.outgoing.release_unused_memory();
                 return Ok(Written::All);
             }
@@ -257,6 +264,7 @@ impl Pipeline {
             let Poll::Ready(written) = self.outgoing.poll_write(cx, stream, now, *allowance)? else {
                 return Ok(Written::Blocked);
             };
+            self.unsent.written(written);
             *allowance = allowance.saturating_sub(written);
             metrics::count(Flow::SentBytes, written as u64);
         }
@@ -277,8 +285,16 @@ mod tests {
         }
     }
 
-    fn frame() -> RequestFrame {
-        RequestFrame { bytes: 10, _memory: None }
+    fn frame() -> RequestHolds {
+        RequestHolds { frame_bytes: 10, ..RequestHolds::default() }
+    }
+
+    fn admit(_: &mut Reservation, _: &Response) -> Result<Duration, CloseReason> {
+        Ok(Duration::ZERO)
+    }
+
+    fn push(pipeline: &mut Pipeline, response: Response) {
+        pipeline.push_ready(0, Duration::ZERO, response, Reservation::default(), &admit).unwrap();
     }
 
     fn respond(text: &'static str) -> Response {
@@ -289,7 +305,7 @@ mod tests {
         let mut cx = Context::from_waker(Waker::noop());
         let mut out = Vec::new();
         let mut allowance = WRITE_BYTES_MAX;
-        pipeline.poll_responses(&mut cx, Ok).unwrap();
+        pipeline.poll_responses(&mut cx, &admit).unwrap();
         pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
         String::from_utf8(out).unwrap()
     }
@@ -298,7 +314,7 @@ mod tests {
     fn ready_response_waits_for_older_ones() {
         let mut pipeline = Pipeline::default();
         let (send, receive) = tokio::sync::oneshot::channel::<Response>();
-        pipeline.push_ready(0, Duration::ZERO, respond("a"));
+        push(&mut pipeline, respond("a"));
         pipeline.push_pending(
             0,
             Concurrency::Append,
@@ -306,7 +322,7 @@ mod tests {
             frame(),
             Box::pin(async { Ok(receive.await.unwrap()) }),
         );
-        pipeline.push_ready(0, Duration::ZERO, respond("c"));
+        push(&mut pipeline, respond("c"));
         assert_eq!(written(&mut pipeline), "a");
         assert_eq!((pipeline.requests(), pipeline.response_bytes()), (2, 1));
         send.send(respond("b")).unwrap();
@@ -316,18 +332,35 @@ mod tests {
     }
 
     #[test]
-    fn response_holds_its_memory_while_it_waits_for_an_older_one() {
+    fn response_keeps_its_reservation_behind_an_older_one_and_until_its_last_byte() {
         let mut pipeline = Pipeline::default();
         let (send, receive) = tokio::sync::oneshot::channel::<Response>();
         let older = Box::pin(async { Ok(receive.await.unwrap()) });
         pipeline.push_pending(1, Concurrency::Read, Duration::ZERO, frame(), older);
-        pipeline.push_ready(0, Duration::ZERO, Response { holds_memory: true, ..respond("b") });
+        push(&mut pipeline, Bytes::from(vec![0; WRITE_BYTES_MAX]).into());
         assert_eq!(written(&mut pipeline), "");
-        assert!(pipeline.holds_memory());
+        assert_eq!(pipeline.unsent().reservations(), 1);
 
         send.send(respond("a")).unwrap();
-        assert_eq!(written(&mut pipeline), "ab");
-        assert!(!pipeline.holds_memory());
+        assert_eq!(written(&mut pipeline).len(), WRITE_BYTES_MAX);
+        assert_eq!(pipeline.unsent().reservations(), 1);
+
+        assert_eq!(written(&mut pipeline).len(), 1);
+        assert_eq!(pipeline.unsent().reservations(), 0);
+    }
+
+    #[test]
+    fn mapped_records_and_the_first_small_responses_need_no_reservation() {
+        let mut pipeline = Pipeline::default();
+        for _ in 0..2 {
+            push(&mut pipeline, Response { mapped_bytes: 99_000, ..Bytes::from(vec![0; 100_000]).into() });
+            push(&mut pipeline, Bytes::from(vec![0; 10_000]).into());
+            assert_eq!(pipeline.unsent().reservations(), 0);
+
+            push(&mut pipeline, Bytes::from(vec![0; 10_000]).into());
+            assert_eq!(pipeline.unsent().reservations(), 1);
+            written(&mut pipeline);
+        }
     }
 
     #[test]
@@ -335,7 +368,7 @@ mod tests {
         let mut pipeline = Pipeline::default();
         let mut cx = Context::from_waker(Waker::noop());
         for byte in 0..5u8 {
-            pipeline.push_ready(0, Duration::ZERO, Bytes::from(vec![byte; 400_000]).into());
+            push(&mut pipeline, Bytes::from(vec![byte; 400_000]).into());
         }
         let mut out = Vec::new();
         let mut allowance = WRITE_BYTES_MAX;
@@ -360,7 +393,7 @@ mod tests {
             Box::pin(async { panic!("boom {}", 1) }),
         );
         let mut cx = Context::from_waker(Waker::noop());
-        let panicked = pipeline.poll_responses(&mut cx, Ok).unwrap_err();
+        let panicked = pipeline.poll_responses(&mut cx, &admit).unwrap_err();
         assert_eq!(panicked, Panicked { api_key: 7, message: "boom 1".into() });
     }
 
@@ -373,7 +406,7 @@ mod tests {
         let failing = std::future::ready(Err(reason.clone()));
         pipeline.push_pending(0, Concurrency::Append, Duration::ZERO, frame(), Box::pin(first));
         pipeline.push_pending(1, Concurrency::Append, Duration::ZERO, frame(), Box::pin(failing));
-        pipeline.push_ready(2, Duration::ZERO, respond("never sent"));
+        push(&mut pipeline, respond("never sent"));
         assert_eq!(written(&mut pipeline), "");
         assert_eq!(pipeline.take_closing(), Some(reason));
         send.send(respond("first")).unwrap();

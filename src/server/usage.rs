@@ -1,4 +1,4 @@
-//! Sums over connections, such as the memory of responses that clients have not read.
+//! Sums over connections, such as the memory of the partially received frames of one address.
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};

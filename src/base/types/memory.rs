@@ -29,10 +29,10 @@ use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 /// The users of large buffers. Each has a fixed part of the memory limit, so that none can make another wait.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryPool {
-    /// The frames of all connections, unless `queued.max.request.bytes` is set. Handlers get as much again.
-    Requests,
-    /// The one response that may be larger than the memory that its request has reserved.
-    LargestResponse,
+    /// The frames of all connections, unless `queued.max.request.bytes` is set.
+    Frames,
+    /// The work of handlers, and then their responses. It follows `queued.max.request.bytes` too.
+    Handlers,
     /// Decompressed records.
     Decompression,
     /// The maps of keys and the write buffers of all cleaner threads.
@@ -57,8 +57,7 @@ impl MemoryPool {
     pub const fn of(self, limit_bytes: usize) -> usize {
         limit_bytes
             / match self {
-                Self::LargestResponse => 2,
-                Self::Requests => 4,
+                Self::Frames | Self::Handlers => 4,
                 Self::Decompression | Self::Cleaner | Self::ReadAhead | Self::Producers => 8,
                 Self::RemoteCache => 16,
                 Self::DecodedRequest | Self::ReplicaFetches | Self::FetchSessions | Self::ShareSessions => 32,
@@ -117,6 +116,11 @@ impl MemoryBudget {
         self.waiting.load(Ordering::Relaxed)
     }
 
+    /// Whether the open part holds more than its size, because of [`HeldMemory::overdraw`].
+    pub fn is_overdrawn(&self) -> bool {
+        self.open_used.load(Ordering::Relaxed) > self.open_bytes
+    }
+
     fn take_open(&self, bytes: usize) -> bool {
         let taken = self.open_used.fetch_add(bytes, Ordering::Relaxed).saturating_add(bytes);
         let fits = taken <= self.open_bytes;
@@ -152,6 +156,12 @@ impl HeldMemory {
             self.stop_waiting();
         }
         is_taken
+    }
+
+    /// Takes `bytes` of the open part even if it is full. This counts memory that is already in use.
+    pub fn overdraw(&mut self, bytes: usize) {
+        self.budget.open_used.fetch_add(bytes, Ordering::Relaxed);
+        self.open_bytes += bytes;
     }
 
     /// Takes `step` more bytes, or registers to be woken when they can be taken. `rest` is all that the
@@ -202,6 +212,11 @@ impl HeldMemory {
         if let Some(piece) = &mut self.assured {
             drop(piece.split(piece.num_permits().saturating_sub(bytes)));
         }
+    }
+
+    /// The budget from which the holder takes its memory.
+    pub fn budget(&self) -> &MemoryBudget {
+        &self.budget
     }
 
     /// Bytes that were taken in steps.

@@ -1,4 +1,4 @@
-//! The memory that requests take while their handlers work on them (rule X3).
+//! The budget for the work on requests and for their responses (rule X3).
 //!
 //! The server limits the frames that it receives. But two bytes of a frame can name a topic, for which a
 //! handler then needs hundreds of bytes: the decoded element, its result, and an error message. So the broker
@@ -11,16 +11,17 @@
 //! | open | 3/32 | other requests of moderate size, which must not queue behind the largest ones |
 //! | assured | 21/32 | all requests that get nothing of their own part, in the order of their arrival |
 //!
-//! For example, a CreateTopics request with 50,000 names of 6 bytes has a frame of 1 MB, and its estimate is
-//! 21.6 MB. With a budget of 32 MiB, the assured part has 22 MB, so such requests run one after the other.
+//! For example, a DeleteGroups request with 50,000 names of 6 bytes has a frame of 350 KB, and its estimate
+//! is 21.6 MB. With a budget of 32 MiB, the assured part has 22 MB, so such requests run one after the other.
 //! Meanwhile producers use the open part, and consumers the part for fetches.
 //!
-//! A request keeps as much of its memory as its response needs, until that is sent. So clients that do not
-//! read make large requests wait, and the server then gives those clients a deadline.
+//! A response can be larger than the estimate, such as the list of all groups. The part for responses, which
+//! adds an eighth to the budget, covers the difference. [`super::reservation`] describes how one request uses
+//! these parts.
 //!
-//! Two kinds of request take nothing of the budget, and so never wait: small ones such as heartbeats, and the
-//! requests of other brokers. A Produce request holds its memory until the followers have fetched, so their
-//! fetches must not wait for that memory.
+//! Two kinds of request get no estimate, and so never wait: small ones such as heartbeats, and the requests of
+//! other brokers. A Produce request holds its memory until the followers have fetched, so their fetches
+//! must not wait for that memory.
 
 use std::future::poll_fn;
 use std::sync::Arc;
@@ -28,7 +29,7 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use kafka_protocol::protocol::Request as _;
-use ketcd_base::types::memory::{HeldMemory, MemoryBudget};
+use ketcd_base::types::memory::{HeldMemory, MemoryBudget, MemoryPool};
 use ketcd_protocol::guard::Checked;
 use ketcd_protocol::messages::classic_group::SyncGroup;
 use ketcd_protocol::messages::consumer_group::ConsumerGroupHeartbeat;
@@ -41,9 +42,15 @@ use ketcd_protocol::messages::transactions::TxnOffsetCommit;
 use super::elements::CONCURRENT_MAX;
 
 const METADATA_KEY: i16 = 3;
+const CREATE_TOPICS_KEY: i16 = 19;
+const DESCRIBE_CONFIGS_KEY: i16 = 32;
 
-/// A smaller `queued.max.request.bytes` would refuse requests that real clients send.
+/// The size that the budget keeps with a small `queued.max.request.bytes`, if the memory limit allows it. A
+/// smaller budget would refuse requests that real clients send.
 const TOTAL_BYTES_MIN: usize = 32 << 20;
+
+/// The part for responses adds one byte to this many of the budget.
+const RESPONSE_PART: usize = 8;
 
 /// The estimate for one element. `tests/integration/hostile/long/largest_requests.rs` checks for each API
 /// that the broker stays within its limit with it.
@@ -58,8 +65,8 @@ const FUTURE_BYTES: usize = 4 << 10;
 /// A request whose elements and strings take at most this much is small.
 const SMALL_BYTES: usize = 8 << 10;
 
-/// One request gets at most one in this many bytes of the open part, or of the part for fetches.
-const SHARE_OF_ONE: usize = 4;
+/// One request gets at most one in this many bytes of a part without a queue.
+pub(super) const SHARE_OF_ONE: usize = 4;
 
 /// How often a request that queues for the assured part looks whether its own part has room again.
 const RETRY_INTERVAL: Duration = Duration::from_millis(10);
@@ -71,6 +78,9 @@ pub enum RequestKind {
     Fetch,
     /// Applications send these requests all the time. Their handlers have no future for each element.
     Routine,
+    /// The response lists the settings of each topic, and [grows](super::reservation::Grant::grow_to) up to a
+    /// hundred times the size of the request.
+    Listing,
     Other,
 }
 
@@ -86,6 +96,7 @@ impl RequestKind {
             | SyncGroup::KEY
             | ConsumerGroupHeartbeat::KEY
             | ShareAcknowledge::KEY => Self::Routine,
+            CREATE_TOPICS_KEY | DESCRIBE_CONFIGS_KEY => Self::Listing,
             _ => Self::Other,
         }
     }
@@ -108,39 +119,39 @@ impl Demand {
             return None;
         }
 
-        let futures = if kind == RequestKind::Other { counted.elements.min(CONCURRENT_MAX) } else { 0 };
+        let futures = match kind {
+            RequestKind::Fetch | RequestKind::Routine => 0,
+            RequestKind::Listing | RequestKind::Other => counted.elements.min(CONCURRENT_MAX),
+        };
         Some(Self { kind, bytes: data_bytes.saturating_add(futures * FUTURE_BYTES) })
     }
 }
 
-/// What a handler knows about the memory of its request. A small request has the default.
-#[derive(Debug, Clone, Copy, Default)]
-pub struct Grant {
-    pub bytes: usize,
-    /// Whether other requests may have to queue for this memory. The handler must then not wait for long.
-    pub is_scarce: bool,
-}
-
-/// The memory that a request has got. Dropping it returns the memory.
+/// The memory that a request has got for its handler. Dropping it returns the memory.
 #[derive(Debug)]
-pub struct ReservedMemory {
+pub struct WorkMemory {
     held: HeldMemory,
     bytes: usize,
-    /// No request ever waits for the part for fetches.
-    pub is_in_part_for_fetches: bool,
+    /// Whether it is in the part for fetches, for which no request ever waits.
+    pub(super) is_in_part_for_fetches: bool,
 }
 
-impl ReservedMemory {
-    const fn new(held: HeldMemory, bytes: usize) -> Self {
+impl WorkMemory {
+    const fn assured(held: HeldMemory, bytes: usize) -> Self {
         Self { held, bytes, is_in_part_for_fetches: false }
     }
 
-    pub const fn grant(&self) -> Grant {
-        Grant { bytes: self.bytes, is_scarce: self.held.is_assured() }
+    pub(super) const fn bytes(&self) -> usize {
+        self.bytes
+    }
+
+    /// Whether it is a piece of the assured part, for which other requests may queue.
+    pub(super) const fn is_assured(&self) -> bool {
+        self.held.is_assured()
     }
 
     /// Returns all but `bytes` to the budget.
-    pub fn shrink_to(&mut self, bytes: usize) {
+    pub(super) fn shrink_to(&mut self, bytes: usize) {
         self.held.shrink(self.bytes.saturating_sub(bytes));
         self.held.shrink_assured_to(bytes);
         self.bytes = self.bytes.min(bytes);
@@ -153,19 +164,25 @@ pub struct RequestMemory {
     fetches: Arc<MemoryBudget>,
     /// The open and the assured part.
     others: Arc<MemoryBudget>,
-    /// Has one byte, which stands for the turn to build a large response.
-    turn: Arc<MemoryBudget>,
+    /// The part for responses that are larger than the estimates of their requests.
+    pub(super) responses: Arc<MemoryBudget>,
+    /// Counts the bytes that unsent responses share with a cache, such as records from the bucket. They are
+    /// in the share of that cache, so this limit only decides when a client that does not read must go.
+    pub(super) shared: Arc<MemoryBudget>,
 }
 
 impl RequestMemory {
-    pub fn new(queued_max_request_bytes: usize) -> Self {
-        let total_bytes = queued_max_request_bytes.max(TOTAL_BYTES_MIN);
+    /// Creates the budget of a broker with this `queued.max.request.bytes` and this memory limit.
+    pub fn new(queued_max_request_bytes: usize, limit_bytes: usize) -> Self {
+        let total_bytes =
+            queued_max_request_bytes.max(TOTAL_BYTES_MIN.min(MemoryPool::Handlers.of(limit_bytes)));
         let fetch_bytes = total_bytes / 4;
         let other_bytes = total_bytes - fetch_bytes;
         Self {
             fetches: Arc::new(MemoryBudget::new(fetch_bytes, 0)),
             others: Arc::new(MemoryBudget::new(other_bytes, other_bytes / 8 * 7)),
-            turn: Arc::new(MemoryBudget::new(1, 1)),
+            responses: Arc::new(MemoryBudget::new(total_bytes / RESPONSE_PART, 0)),
+            shared: Arc::new(MemoryBudget::new(total_bytes / 2, 0)),
         }
     }
 
@@ -174,17 +191,23 @@ impl RequestMemory {
         self.others.largest_bytes()
     }
 
+    /// The memory that handlers and unsent responses hold.
     pub fn used_bytes(&self) -> usize {
-        self.fetches.used_bytes() + self.others.used_bytes()
+        self.fetches.used_bytes() + self.others.used_bytes() + self.responses.used_bytes()
     }
 
     /// How many requests wait for memory.
     pub fn waiting(&self) -> usize {
-        self.others.waiting() + self.turn.waiting()
+        self.others.waiting()
+    }
+
+    /// Whether requests wait for memory, or large responses may be refused.
+    pub fn is_short(&self) -> bool {
+        self.waiting() > 0 || self.responses.is_overdrawn()
     }
 
     /// Reserves memory in the request's own part, if that has room.
-    pub fn try_reserve(&self, Demand { kind, bytes }: Demand) -> Option<ReservedMemory> {
+    pub fn try_reserve(&self, Demand { kind, bytes }: Demand) -> Option<WorkMemory> {
         let is_in_part_for_fetches = kind == RequestKind::Fetch;
         let budget = if is_in_part_for_fetches { &self.fetches } else { &self.others };
         if bytes > budget.open_bytes() / SHARE_OF_ONE {
@@ -192,43 +215,49 @@ impl RequestMemory {
         }
 
         let mut held = HeldMemory::new(Arc::clone(budget));
-        held.try_grow(bytes).then_some(ReservedMemory { held, bytes, is_in_part_for_fetches })
+        held.try_grow(bytes).then_some(WorkMemory { held, bytes, is_in_part_for_fetches })
     }
 
     /// Waits until the request has its memory, which must be at most [`RequestMemory::largest_bytes`].
-    pub async fn reserve(&self, demand: Demand) -> ReservedMemory {
-        let bytes = demand.bytes;
+    pub async fn reserve(&self, demand: Demand) -> WorkMemory {
+        if let Some(work) = self.try_reserve(demand) {
+            return work;
+        }
+
+        // The holder of a piece must never wait again, so a listing asks for all that it may need.
+        let bytes = if demand.kind == RequestKind::Listing { self.largest_bytes() } else { demand.bytes };
         // `held` keeps its place in the queue while the loop looks at the request's own part.
         let mut held = HeldMemory::new(Arc::clone(&self.others));
 
         loop {
             let assured = poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false));
             if tokio::time::timeout(RETRY_INTERVAL, assured).await.is_ok() {
-                return ReservedMemory::new(held, bytes);
+                return WorkMemory::assured(held, bytes);
             }
-            if let Some(reservation) = self.try_reserve(demand) {
-                return reservation;
+            if let Some(work) = self.try_reserve(demand) {
+                return work;
             }
         }
     }
 
-    /// Waits for the right to build a response that is larger than the reservation of its request. Only one
-    /// request has that right at a time.
-    pub async fn turn_for_large_response(&self) -> ReservedMemory {
-        let mut held = HeldMemory::new(Arc::clone(&self.turn));
-        poll_fn(|cx| held.poll_grow(cx, 1, 1, false)).await;
-        ReservedMemory::new(held, 0)
+    /// Waits for the whole assured part. The caller must hold no piece of it.
+    pub(super) async fn reserve_assured_part(&self) -> WorkMemory {
+        self.reserve_assured(self.largest_bytes()).await
     }
 
-    /// Reserves memory of the assured part for a response that is already built, if that needs no wait.
-    pub fn try_reserve_for_response(&self, bytes: usize) -> Option<ReservedMemory> {
+    /// Reserves a piece of the assured part, if that needs no wait.
+    pub(super) fn try_reserve_assured(&self, bytes: usize) -> Option<WorkMemory> {
         if bytes > self.largest_bytes() {
             return None;
         }
+        // Within tokio's cooperative budget, a busy task would be told to wait for memory that is free.
+        tokio::task::unconstrained(self.reserve_assured(bytes)).now_or_never()
+    }
 
+    async fn reserve_assured(&self, bytes: usize) -> WorkMemory {
         let mut held = HeldMemory::new(Arc::clone(&self.others));
-        poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false)).now_or_never()?;
-        Some(ReservedMemory::new(held, bytes))
+        poll_fn(|cx| held.poll_grow(cx, bytes, bytes, false)).await;
+        WorkMemory::assured(held, bytes)
     }
 }
 
@@ -244,7 +273,7 @@ mod tests {
         Demand::of(kind, &Checked { trailing_bytes: 0, elements, text_bytes: elements * name_bytes })
     }
 
-    fn until_full(memory: &RequestMemory, demand: Demand) -> Vec<ReservedMemory> {
+    fn until_full(memory: &RequestMemory, demand: Demand) -> Vec<WorkMemory> {
         std::iter::from_fn(|| memory.try_reserve(demand)).collect()
     }
 
@@ -255,14 +284,14 @@ mod tests {
 
     #[test]
     fn broker_with_512_mib_admits_a_request_with_100_000_long_topic_names() {
-        let memory = RequestMemory::new(512 * MIB / 4);
+        let memory = RequestMemory::new(512 * MIB / 4, 512 * MIB);
 
         assert!(demand(RequestKind::Other, 100_000, 200).unwrap().bytes <= memory.largest_bytes());
     }
 
     #[tokio::test]
     async fn largest_request_and_waiting_fetches_leave_memory_for_producers() {
-        let memory = RequestMemory::new(32 * MIB);
+        let memory = RequestMemory::new(32 * MIB, 128 * MIB);
         let largest = Demand { kind: RequestKind::Other, bytes: memory.largest_bytes() };
 
         let _largest = memory.reserve(largest).await;
@@ -273,7 +302,7 @@ mod tests {
 
     #[tokio::test]
     async fn request_returns_the_memory_that_its_response_does_not_need() {
-        let memory = RequestMemory::new(32 * MIB);
+        let memory = RequestMemory::new(32 * MIB, 128 * MIB);
         let mut moderate = memory.try_reserve(demand(RequestKind::Routine, 1_000, 10).unwrap()).unwrap();
         let mut large = memory.reserve(demand(RequestKind::Other, 50_000, 10).unwrap()).await;
 
@@ -285,18 +314,18 @@ mod tests {
 
     #[tokio::test]
     async fn fetch_gets_scarce_memory_when_its_own_part_is_full() {
-        let memory = RequestMemory::new(32 * MIB);
+        let memory = RequestMemory::new(32 * MIB, 128 * MIB);
         let fetch = demand(RequestKind::Fetch, 100, 10).unwrap();
 
         let waiting = until_full(&memory, fetch);
 
-        assert!(!waiting[0].grant().is_scarce);
-        assert!(memory.reserve(fetch).await.grant().is_scarce);
+        assert!(!waiting[0].is_assured());
+        assert!(memory.reserve(fetch).await.is_assured());
     }
 
     #[tokio::test]
     async fn request_that_queues_behind_the_largest_one_starts_when_its_own_part_has_room() {
-        let memory = RequestMemory::new(32 * MIB);
+        let memory = RequestMemory::new(32 * MIB, 128 * MIB);
         let produce = demand(RequestKind::Routine, 1_000, 10).unwrap();
         let _largest = memory.reserve(Demand { bytes: memory.largest_bytes(), ..produce }).await;
         let earlier = until_full(&memory, produce);
@@ -306,7 +335,7 @@ mod tests {
         assert_eq!(memory.waiting(), 1);
 
         drop(earlier);
-        assert!(!later.await.grant().is_scarce);
+        assert!(!later.await.is_assured());
         assert_eq!(memory.waiting(), 0);
     }
 }

@@ -12,7 +12,7 @@ use ketcd_base::types::{MaybeFuture, shortened};
 use ketcd_base::{error, info};
 use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::{Denied, Permissions};
-use ketcd_broker::requests::memory::Grant;
+use ketcd_broker::requests::reservation::Grant;
 use ketcd_config::ListenerConfig;
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
@@ -41,7 +41,7 @@ pub struct RequestContext {
     pub correlation_id: i32,
     /// `client.id`, if the client gave one.
     pub client_id: Option<StrBytes>,
-    /// The memory that is reserved for a large request.
+    /// The handle of the memory that is reserved for the request.
     pub memory: Grant,
 }
 

@@ -12,6 +12,7 @@ use futures_util::stream;
 use ketcd_admin::client::OwnBroker;
 use ketcd_broker::Broker;
 use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
+use ketcd_broker::requests::reservation::Reservation;
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_security::client::ClientSecurity;
@@ -107,7 +108,8 @@ impl InProcessServer {
     async fn respond(&mut self) -> io::Result<Bytes> {
         let mut frame = vec![0; self.received.read_u32().await? as usize];
         self.received.read_exact(&mut frame).await?;
-        let response = self.service.call(&self.connection, frame.into()).await;
+        let mut reservation = Reservation::default();
+        let response = self.service.call(&self.connection, frame.into(), &mut reservation).await;
         Ok(response.map_err(|reason| io::Error::other(reason.to_string()))?.chunks.concat().into())
     }
 }

@@ -2,16 +2,14 @@
 //!
 //! DescribeConfigs and CreateTopics return about forty settings for each topic. As structs of the codec, the
 //! settings of 100,000 topics would take a gigabyte. So each element of the list is encoded as soon as it is
-//! known, and only one request at a time may build a response that is larger than its reservation.
+//! known, and the reservation of the request grows with the list.
 
 use std::time::Duration;
 
 use bytes::{BufMut as _, Bytes, BytesMut};
 use kafka_protocol::protocol::Encodable;
 use ketcd_base::telemetry::metrics;
-use ketcd_base::types::memory::MemoryPool;
 use ketcd_broker::requests::elements::let_others_run;
-use ketcd_broker::requests::memory::ReservedMemory;
 use ketcd_protocol::apis;
 use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
@@ -22,7 +20,7 @@ use super::quotas;
 use super::reply::{CloseReason, Response};
 
 /// The list is kept in pieces of about this size, because one buffer would be copied whenever it grows. A
-/// list of one piece needs no turn.
+/// list of one piece never waits for memory.
 const PIECE_BYTES: usize = 256 << 10;
 
 /// The length of a frame is an `i32`.
@@ -36,39 +34,31 @@ pub struct LongList {
     /// The size of `pieces`.
     pieces_bytes: usize,
     last_piece: BytesMut,
-    turn: Option<ReservedMemory>,
 }
 
 impl LongList {
     pub fn new(api_key: i16) -> Self {
-        Self {
-            api_key,
-            length: 0,
-            pieces: Vec::new(),
-            pieces_bytes: 0,
-            last_piece: BytesMut::new(),
-            turn: None,
-        }
+        Self { api_key, length: 0, pieces: Vec::new(), pieces_bytes: 0, last_piece: BytesMut::new() }
     }
 
     /// Whether the list has the largest size that the broker's memory allows. Further elements must then
     /// contain only an error.
     pub fn is_full(&self, context: &RequestContext) -> bool {
-        let memory_bytes = context.broker.broker_config().memory_limit_bytes;
-        self.pieces_bytes >= MemoryPool::LargestResponse.of(memory_bytes).min(RESPONSE_BYTES_MAX)
+        let bytes_max = context.memory.response_bytes_max(&context.broker.request_memory);
+        self.pieces_bytes >= bytes_max.min(RESPONSE_BYTES_MAX)
     }
 
-    /// Appends an element whose error code is `error_code`. This waits if the list needs the turn.
+    /// Appends an element whose error code is `error_code`. This may wait for memory.
     pub async fn push(
         &mut self,
         context: &RequestContext,
         element: impl Encodable,
         error_code: i16,
     ) -> Result<(), CloseReason> {
-        // The turn is taken before the next element, so that a response with one large element never waits.
-        // Brokers send each other their reports that way.
-        if self.pieces_bytes > context.memory.bytes && self.turn.is_none() {
-            self.turn = Some(context.broker.request_memory.turn_for_large_response().await);
+        // The reservation grows before the first element of a piece, so that a response with one large
+        // element never waits. The reports of `ketcd` are such responses.
+        if self.last_piece.is_empty() && self.pieces_bytes > 0 {
+            context.memory.grow_to(&context.broker.request_memory, self.pieces_bytes).await;
         }
 
         let encoded = element.encode(&mut self.last_piece, context.version);
@@ -106,14 +96,6 @@ impl LongList {
         writer.buffer.put_i32(quotas::millis(pause));
         writer.length(Some(self.length));
         writer.pieces(&self.pieces);
-        let mut response = Response { chunks: writer.finish_frame(), pause, ..Response::default() };
-
-        // The next large response is built when this one is sent, unless the budget has room for this one.
-        if let Some(turn) = self.turn {
-            response.exempt_bytes = response.size_bytes();
-            let memory = context.broker.request_memory.try_reserve_for_response(response.exempt_bytes);
-            response.keep_until_sent(memory.unwrap_or(turn));
-        }
-        response
+        Response { chunks: writer.finish_frame(), pause, ..Response::default() }
     }
 }

@@ -9,6 +9,8 @@ use bytes::Bytes;
 use ketcd_base::sys::FilesOfSlices;
 use ketcd_base::types::MaybeFuture;
 use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
+use ketcd_broker::requests::memory::RequestMemory;
+use ketcd_broker::requests::reservation::Reservation;
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_security::sasl::login::Login;
 use smallvec::SmallVec;
@@ -51,13 +53,10 @@ pub struct Response {
     pub chunks: SmallVec<Bytes, 2>,
     /// The files of those pieces that may be sent with `sendfile`.
     pub files: FilesOfSlices,
-    /// The bytes of fetched records that were read from the bucket.
-    pub remote_bytes: usize,
-    /// The bytes that do not count against the server's limit for large responses: fetched records, a body
-    /// that many responses share, or a body for which its request has reserved memory.
-    pub exempt_bytes: usize,
-    /// Whether other clients may have to wait until it is sent. [`Response::keep_until_sent`] sets this.
-    pub holds_memory: bool,
+    /// The bytes that are slices of mapped segments. They need no memory, because the system can evict them.
+    pub mapped_bytes: usize,
+    /// The bytes that the response shares with a cache or a log, such as records from the bucket.
+    pub shared_bytes: usize,
     /// Why the connection is closed after this response.
     pub then_close: Option<CloseReason>,
     /// How long the connection is not read after this response, because the client has used up a quota.
@@ -68,31 +67,6 @@ impl Response {
     /// How many bytes go to the socket.
     pub fn size_bytes(&self) -> usize {
         self.chunks.iter().map(Bytes::len).sum()
-    }
-
-    /// The bytes that count against a memory limit, which are all but [`Response::exempt_bytes`].
-    #[inline]
-    pub fn counted_bytes(&self) -> usize {
-        self.size_bytes().saturating_sub(self.exempt_bytes)
-    }
-
-    /// Drops `guard` when the last byte is sent, or the connection ends.
-    pub fn keep_until_sent(&mut self, guard: impl Send + 'static) {
-        if let Some(last) = self.chunks.last_mut() {
-            *last = Bytes::from_owner(Guarded { bytes: std::mem::take(last), _guard: guard });
-            self.holds_memory = true;
-        }
-    }
-}
-
-struct Guarded<G> {
-    bytes: Bytes,
-    _guard: G,
-}
-
-impl<G> AsRef<[u8]> for Guarded<G> {
-    fn as_ref(&self) -> &[u8] {
-        &self.bytes
     }
 }
 
@@ -198,17 +172,10 @@ pub trait Service: Send + Sync + 'static {
         true
     }
 
-    /// Whether a request of this API needs its frame until its response is ready. Otherwise the frame's
-    /// memory returns to the budget when [`Service::call`] returns.
-    fn keeps_frame(&self, _api_key: i16) -> bool {
-        true
-    }
+    /// The budget in which the server counts the responses until they are sent.
+    fn memory(&self) -> &RequestMemory;
 
-    /// Whether requests wait for memory, which unsent responses may hold.
-    fn is_memory_short(&self) -> bool {
-        false
-    }
-
-    /// Handles one request.
-    fn call(&self, connection: &Arc<Connection>, frame: Bytes) -> Reply;
+    /// Handles one request, and adds the memory that it needs to its `reservation`. The caller keeps the
+    /// reservation until the response is sent.
+    fn call(&self, connection: &Arc<Connection>, frame: Bytes, reservation: &mut Reservation) -> Reply;
 }

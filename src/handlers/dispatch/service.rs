@@ -1,5 +1,5 @@
 //! Passes a frame to its handler. It reads the header, lets the guard validate the body, and reserves the
-//! memory that the handler needs ([`ketcd_broker::requests::memory`]).
+//! memory that the handler needs ([`ketcd_broker::requests::reservation`]).
 
 use std::net::IpAddr;
 use std::sync::Arc;
@@ -10,7 +10,8 @@ use kafka_protocol::messages::ApiKey;
 use ketcd_base::telemetry::events;
 use ketcd_base::types::memory::MemoryPool;
 use ketcd_broker::auth::permissions::Permissions;
-use ketcd_broker::requests::memory::{Demand, Grant, RequestKind, ReservedMemory};
+use ketcd_broker::requests::memory::{Demand, RequestKind, RequestMemory};
+use ketcd_broker::requests::reservation::{Grant, Reservation};
 use ketcd_broker::{Broker, is_broker_client_id};
 use ketcd_protocol::codec::header;
 use ketcd_protocol::guard::Checked;
@@ -19,16 +20,13 @@ use ketcd_protocol::{apis, guard};
 use super::access::Operation;
 use super::endpoint::{ApiEntry, RequestContext, malformed};
 use super::relay;
-use super::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
+use super::reply::{CloseReason, Concurrency, Connection, Reply, Service};
 use super::wire::text;
 use crate::{api_versions, find, sasl_authenticate};
 
 /// The only requests that are allowed before authentication (rule X6).
 const BEFORE_LOGIN: [i16; 3] =
     [ApiKey::SaslHandshake as i16, ApiKey::ApiVersions as i16, ApiKey::SaslAuthenticate as i16];
-
-/// A socket takes a smaller response at once, so it needs no memory of the budget.
-const SMALL_RESPONSE_BYTES: usize = 16 << 10;
 
 /// Serves the APIs of the registry for one broker.
 pub struct BrokerService {
@@ -41,7 +39,12 @@ impl BrokerService {
         Self { broker }
     }
 
-    fn dispatch(&self, connection: &Arc<Connection>, frame: &Bytes) -> Result<Reply, CloseReason> {
+    fn dispatch(
+        &self,
+        connection: &Arc<Connection>,
+        frame: &Bytes,
+        reservation: &mut Reservation,
+    ) -> Result<Reply, CloseReason> {
         let context = |version, correlation_id, client_id| RequestContext {
             broker: Arc::clone(&self.broker),
             connection: Arc::clone(connection),
@@ -63,7 +66,7 @@ impl BrokerService {
             // The client id is a slice of the frame, and would keep all of it in memory.
             client_id = client_id.map(|id| text(id.as_str()));
         }
-        let context = context(version, header.correlation_id, client_id);
+        let mut context = context(version, header.correlation_id, client_id);
         if !BEFORE_LOGIN.contains(&key)
             && !connection.login.admits_requests(|| self.broker.cx.clock.elapsed())
         {
@@ -88,57 +91,64 @@ impl BrokerService {
         if !connection.is_of_broker.load(Ordering::Relaxed) && is_from_broker(&context) {
             connection.is_of_broker.store(true, Ordering::Relaxed);
         }
-        match Demand::of(RequestKind::of(key), &checked) {
-            None => (endpoint.call)(context, body),
-            Some(demand) => call_with_memory(endpoint, context, body, demand, checked),
+
+        let kind = RequestKind::of(key);
+        let demand = Demand::of(kind, &checked);
+        if (demand.is_some() || kind == RequestKind::Listing) && !is_exempt(&context, &checked) {
+            context.memory = reservation.grant();
+            return call_with_memory(endpoint, context, body, demand, checked);
         }
+
+        if waits_for_members(key) {
+            *reservation = Reservation::default();
+        }
+        (endpoint.call)(context, body)
     }
 }
 
-/// Calls the handler of a large request as soon as it has its memory (rule X3).
+/// Whether a request comes from another broker and is small enough to be decoded without a reservation.
+fn is_exempt(context: &RequestContext, checked: &Checked) -> bool {
+    let limit_bytes = context.broker.broker_config().memory_limit_bytes;
+    context.connection.is_of_broker.load(Ordering::Relaxed)
+        && checked.memory_bytes() <= MemoryPool::DecodedRequest.of(limit_bytes)
+}
+
+/// Calls a handler as soon as the reservation of its request covers `demand` (rule X3).
 fn call_with_memory(
     endpoint: &'static ApiEntry,
-    context: RequestContext,
+    mut context: RequestContext,
     body: Bytes,
-    demand: Demand,
+    demand: Option<Demand>,
     checked: Checked,
 ) -> Result<Reply, CloseReason> {
-    let broker = Arc::clone(&context.broker);
-    let decoded_bytes_max = MemoryPool::DecodedRequest.of(broker.broker_config().memory_limit_bytes);
-    if context.connection.is_of_broker.load(Ordering::Relaxed) && checked.memory_bytes() <= decoded_bytes_max
-    {
-        return (endpoint.call)(context, body);
-    }
-
-    let bytes_max = broker.request_memory.largest_bytes();
+    let Some(demand) = demand else { return call_reserved(endpoint, context, body) };
+    let bytes_max = context.broker.request_memory.largest_bytes();
     if demand.bytes > bytes_max {
         let elements = checked.elements;
         return Err(CloseReason::TooLarge { api: endpoint.name, elements, bytes: demand.bytes, bytes_max });
     }
-    if let Some(memory) = broker.request_memory.try_reserve(demand) {
-        return call_holding(endpoint, context, body, memory);
+    if let Some(work) = context.broker.request_memory.try_reserve(demand) {
+        context.memory.add(demand, work);
+        return call_reserved(endpoint, context, body);
     }
 
     context.connection.awaits_memory.store(true, Ordering::Relaxed);
     Ok(Reply::Pending(Box::pin(async move {
-        let memory = broker.request_memory.reserve(demand).await;
+        let work = context.broker.request_memory.reserve(demand).await;
+        context.memory.add(demand, work);
         context.connection.awaits_memory.store(false, Ordering::Relaxed);
-        call_holding(endpoint, context, body, memory)?.await
+        call_reserved(endpoint, context, body)?.await
     })))
 }
 
-/// Calls a handler, and keeps the request's `memory` until its response is sent.
-fn call_holding(
-    endpoint: &ApiEntry,
-    context: RequestContext,
-    body: Bytes,
-    memory: ReservedMemory,
-) -> Result<Reply, CloseReason> {
-    let reply = (endpoint.call)(RequestContext { memory: memory.grant(), ..context }, body)?;
-    if waits_for_members(endpoint.key) {
-        return Ok(reply);
+/// Calls the handler of a request that has its memory.
+fn call_reserved(endpoint: &ApiEntry, context: RequestContext, body: Bytes) -> Result<Reply, CloseReason> {
+    let not_kept = waits_for_members(endpoint.key).then(|| context.memory.clone());
+    let reply = (endpoint.call)(context, body);
+    if let Some(memory) = not_kept {
+        memory.release();
     }
-    Ok(reply.map(|response| Ok(with_memory(response?, memory))))
+    reply
 }
 
 /// Whether requests of this API wait for the other members of a group, for as long as their client likes.
@@ -146,21 +156,6 @@ fn call_holding(
 /// then, whose size has a limit of its own.
 const fn waits_for_members(api_key: i16) -> bool {
     api_key == ApiKey::JoinGroup as i16 || api_key == ApiKey::SyncGroup as i16
-}
-
-/// Passes as much of a request's memory to its response as that needs, and returns the rest to the budget.
-fn with_memory(mut response: Response, mut memory: ReservedMemory) -> Response {
-    let counted_bytes = response.counted_bytes();
-    if counted_bytes > SMALL_RESPONSE_BYTES {
-        memory.shrink_to(counted_bytes);
-        response.exempt_bytes += memory.grant().bytes;
-        // A consumer may pause for minutes in the middle of a response. The server gives it a deadline
-        // only if other requests can wait for the memory of that response.
-        let delays_others = !memory.is_in_part_for_fetches;
-        response.keep_until_sent(memory);
-        response.holds_memory &= delays_others;
-    }
-    response
 }
 
 /// Any client can choose the client id of brokers, so the permission decides.
@@ -179,15 +174,11 @@ impl Service for BrokerService {
         self.broker.auth.admits_connection(address)
     }
 
-    fn keeps_frame(&self, api_key: i16) -> bool {
-        !waits_for_members(api_key)
+    fn memory(&self) -> &RequestMemory {
+        &self.broker.request_memory
     }
 
-    fn is_memory_short(&self) -> bool {
-        self.broker.request_memory.waiting() > 0
-    }
-
-    fn call(&self, connection: &Arc<Connection>, frame: Bytes) -> Reply {
-        self.dispatch(connection, &frame).unwrap_or_else(|reason| Reply::Ready(Err(reason)))
+    fn call(&self, connection: &Arc<Connection>, frame: Bytes, reservation: &mut Reservation) -> Reply {
+        self.dispatch(connection, &frame, reservation).unwrap_or_else(|reason| Reply::Ready(Err(reason)))
     }
 }

@@ -33,7 +33,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_broker_fetch_sessions = broker.fetches.sessions.count();
         /// Memory that fetch sessions hold
         gauge ketcd_broker_fetch_session_bytes = broker.fetches.sessions.size_bytes();
-        /// Memory that large requests have reserved for their handlers
+        /// Memory that large requests have reserved for their handlers and responses
         gauge ketcd_broker_request_memory_bytes = broker.request_memory.used_bytes();
         /// Large requests that wait for memory for their handlers
         gauge ketcd_broker_request_memory_waiting = broker.request_memory.waiting();

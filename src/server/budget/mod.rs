@@ -17,9 +17,10 @@
 //!   frame bounds how long it holds an assured piece, and the time limits of the handler bound its request.
 //! - **Slow frames time out earlier** while other connections wait for memory.
 //!
-//! The broker has a second budget for the work on requests, and [`large_responses`] limits what they return.
+//! The memory of a complete frame is the beginning of its request's
+//! [reservation](ketcd_broker::requests::reservation), which [`unsent`] keeps until the response is sent.
 
-pub(super) mod large_responses;
+pub(super) mod unsent;
 
 use std::sync::Arc;
 use std::sync::atomic::AtomicUsize;
@@ -239,7 +240,7 @@ impl FrameMemory {
         Poll::Ready(())
     }
 
-    /// The frame is complete: keeps its memory reserved until the response is ready.
+    /// Returns the memory of the complete frame, for the reservation of its request.
     pub(super) fn complete(self) -> HeldMemory {
         self.held
     }

@@ -12,8 +12,9 @@ use tokio::task::{Unconstrained, unconstrained};
 use tokio::time::{Sleep, sleep};
 
 use super::requests::{Incoming, NextRequest};
-use super::{ConnectionTask, Holding, Phase};
+use super::{ConnectionTask, Phase};
 use crate::budget::FrameMemory;
+use crate::budget::unsent::Backlog;
 use crate::close_reason::CloseEvent;
 use crate::identify::IDENTIFIED_WITHIN;
 
@@ -110,19 +111,19 @@ impl ConnectionTask {
         Some(since.saturating_add(self.shared.options.frame_time(*length, is_short)))
     }
 
-    /// Deadline for the client to read some of its responses: earlier if all clients together have too much
-    /// unread data.
+    /// Deadline for the client to read some of its responses. It is earlier if they are in a part of the
+    /// memory that is overdrawn.
     fn unread_deadline(&self) -> Option<Duration> {
-        let options = &self.shared.options;
         let since = self.unread_since?;
-        Some(since.saturating_add(options.unread_time(self.unread.sum() > options.unread_bytes_max)))
+        let is_short = self.pipeline.unsent().is_in_overdrawn_part();
+        Some(since.saturating_add(self.shared.options.unread_time(is_short)))
     }
 
-    /// Deadline for the client to read all its responses, if other clients need their memory. A response then
-    /// gets as much time as a frame of its size.
+    /// Deadline for the client to read a response whose memory other clients need. The response then gets as
+    /// much time as a frame of its size.
     fn slow_reader_deadline(&self) -> Option<Duration> {
-        let Holding { since, bytes } = self.holding?;
-        let is_short = self.shared.large_responses.is_full() || self.shared.service.is_memory_short();
+        let Backlog { since, bytes } = self.pipeline.unsent().oldest_that_delays_others()?;
+        let is_short = self.shared.service.memory().is_short();
         is_short.then(|| since.saturating_add(self.shared.options.frame_time(bytes, true)))
     }
 
@@ -146,7 +147,7 @@ impl ConnectionTask {
                 // Memory may become scarce in the meantime.
                 let may_be_short = matches!(self.next, NextRequest::Arriving(_))
                     || self.unread_since.is_some()
-                    || self.holding.is_some();
+                    || self.pipeline.unsent().reservations() > 0;
                 if may_be_short { first.min(self.now.saturating_add(CHECK_INTERVAL)) } else { first }
             }
         }

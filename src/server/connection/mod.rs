@@ -4,6 +4,9 @@
 //! receives more data. It repeats this until the socket has no data, a limit is reached or the poll's budget
 //! is used up. The connection is not read while it has too many requests in flight or while its next request
 //! waits for memory ([`super::budget`]), which causes TCP back-pressure.
+//!
+//! This file has that loop, the writing and the end of the connection. [`requests`] receives and starts the
+//! requests, and [`deadlines`] closes a connection that is idle or too slow.
 
 mod deadlines;
 mod placement;
@@ -17,6 +20,7 @@ use std::time::Duration;
 
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_base::telemetry::metrics::{self, Flow};
+use ketcd_broker::requests::reservation::{NoRoom, Reservation, ResponseSize};
 use ketcd_handlers::{CloseReason, Connection, Response};
 use ketcd_security::stream::Stream;
 use tokio::io::{AsyncRead, AsyncWrite, ReadBuf};
@@ -30,8 +34,7 @@ use super::close_reason::CloseEvent;
 use super::frames::FrameReader;
 use super::identify::IDENTIFIED_WITHIN;
 use super::lifecycle::ServerState;
-use super::pipeline::{Pipeline, WRITE_BYTES_MAX, Written};
-use super::usage::UsageGuard;
+use super::pipeline::{Pipeline, Resize, WRITE_BYTES_MAX, Written};
 
 /// Maximum number of requests started in one poll.
 const POLL_REQUESTS_MAX: usize = 256;
@@ -73,17 +76,21 @@ impl PollBudget {
     }
 }
 
-#[derive(Debug, Clone, Copy)]
-struct Holding {
-    since: Duration,
-    /// The size of the unsent responses at that time.
-    bytes: usize,
-}
-
-/// Counts a response that is ready against the limit for large responses.
+/// Returns the function with which the pipeline counts a response in the broker's memory.
 #[inline]
-fn admit(shared: &ServerState, connection: &Connection, response: Response) -> Result<Response, CloseReason> {
-    shared.large_responses.admit(response, connection.is_of_broker.load(Ordering::Relaxed))
+fn resize(shared: &ServerState, connection: &Connection) -> impl Resize {
+    move |reservation: &mut Reservation, response: &Response| {
+        let bytes = response.size_bytes();
+        let size = ResponseSize {
+            own_bytes: bytes.saturating_sub(response.mapped_bytes + response.shared_bytes),
+            shared_bytes: response.shared_bytes,
+            is_for_broker: connection.is_of_broker.load(Ordering::Relaxed),
+        };
+        match reservation.keep_for_response(shared.service.memory(), size) {
+            Ok(()) => Ok(shared.options.clock.elapsed()),
+            Err(NoRoom { unsent_bytes }) => Err(CloseReason::ResponsesUnread { bytes, unsent_bytes }),
+        }
+    }
 }
 
 /// The state of one connection's task.
@@ -106,11 +113,6 @@ pub(super) struct ConnectionTask {
     muted_until: Duration,
     /// Since when the client has read nothing of a pending response.
     unread_since: Option<Duration>,
-    /// Memory of the responses that the client has not read; 0 while it reads. If all clients together have
-    /// too much, slow ones get shorter deadlines and no more of their requests are accepted.
-    unread: UsageGuard,
-    /// Set while unsent responses hold memory that other clients may need.
-    holding: Option<Holding>,
     is_first_frame: bool,
     sent_anything: bool,
     now: Duration,
@@ -130,7 +132,6 @@ impl ConnectionTask {
     ) -> Self {
         let now = shared.options.clock.elapsed();
         Self {
-            unread: UsageGuard::new(shared.unread.clone()),
             stop: Box::pin(placement.own().stop.clone().cancelled_owned()),
             placement,
             shared,
@@ -146,7 +147,6 @@ impl ConnectionTask {
             next: NextRequest::Unknown,
             muted_until: Duration::ZERO,
             unread_since: None,
-            holding: None,
             is_first_frame: true,
             sent_anything: false,
             now,
@@ -176,9 +176,6 @@ impl ConnectionTask {
         if result.is_pending() {
             self.placement.note_poll(&budget, begun, self.shared.options.clock.elapsed());
             self.reader.release_unused_memory();
-            self.unread.set(self.unread_since.map_or(0, |_| self.pipeline.memory_bytes()));
-            let begins = Holding { since: self.now, bytes: self.pipeline.response_bytes() };
-            self.holding = self.pipeline.holds_memory().then(|| self.holding.unwrap_or(begins));
             self.alarm.set(cx, self.now, self.next_deadline());
         }
         result
@@ -191,8 +188,8 @@ impl ConnectionTask {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
 
-            match self.pipeline.poll_responses(cx, |response| admit(&self.shared, &self.connection, response))
-            {
+            let polled = self.pipeline.poll_responses(cx, &resize(&self.shared, &self.connection));
+            match polled {
                 Ok(frames_bytes) => self.release_frames(frames_bytes),
                 Err(panicked) => return Poll::Ready(CloseEvent::panicked(&panicked)),
             }

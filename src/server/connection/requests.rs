@@ -7,14 +7,14 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd_base::telemetry::labels::CloseLabel;
-use ketcd_base::types::memory::HeldMemory;
+use ketcd_broker::requests::reservation::Reservation;
 use ketcd_handlers::{Concurrency, Reply};
 use ketcd_security::stream;
 
-use super::{ConnectionTask, HALF_CLOSED_GRACE, Phase, PollBudget, admit};
+use super::{ConnectionTask, HALF_CLOSED_GRACE, Phase, PollBudget, resize};
 use crate::budget::{FrameMemory, OWN_BYTES};
 use crate::close_reason::CloseEvent;
-use crate::pending::{Panicked, RequestFrame};
+use crate::pending::{Panicked, RequestHolds};
 use crate::wrong_protocol::{REQUEST_BYTES_MIN, frame_length};
 
 /// Maximum size of a request before the client is authenticated (rule X2).
@@ -58,10 +58,11 @@ pub(super) struct Incoming {
     pub(super) memory: Option<FrameMemory>,
 }
 
+/// A complete frame whose request has not started.
 pub(super) struct Arrived {
     concurrency: Concurrency,
     frame: Bytes,
-    memory: Option<HeldMemory>,
+    reservation: Reservation,
 }
 
 impl ConnectionTask {
@@ -70,7 +71,15 @@ impl ConnectionTask {
         let options = &self.shared.options;
         self.pipeline.requests() >= options.requests_in_flight_max
             || self.frames_bytes + self.pipeline.response_bytes() >= options.bytes_in_flight_max
-            || (self.unread_since.is_some() && self.unread.sum() > options.unread_bytes_max)
+            || (self.pipeline.unsent().reservations() > 0 && self.must_send_first())
+    }
+
+    /// Whether the connection must send its responses before it may cause more. A response that is not large
+    /// is never refused, so this rule bounds how far such responses overdraw the memory.
+    fn must_send_first(&self) -> bool {
+        let unsent = self.pipeline.unsent();
+        unsent.reservations() >= self.shared.options.requests_in_flight_max
+            || (unsent.is_in_overdrawn_part() && !self.connection.is_of_broker.load(Ordering::Relaxed))
     }
 
     /// Whether the client has used up a quota.
@@ -126,7 +135,8 @@ impl ConnectionTask {
             let concurrency = self.shared.service.concurrency(&frame);
             let memory =
                 self.incoming().and_then(|incoming| incoming.memory.take()).map(FrameMemory::complete);
-            self.next = NextRequest::Arrived(Arrived { concurrency, frame, memory });
+            let reservation = Reservation::of_frame(memory);
+            self.next = NextRequest::Arrived(Arrived { concurrency, frame, reservation });
             self.is_first_frame = false;
         }
         Stopped::NeedsBytes
@@ -181,27 +191,27 @@ impl ConnectionTask {
         incoming.memory.get_or_insert_with(new).poll_whole(cx, length)
     }
 
-    fn start(&mut self, Arrived { concurrency, frame, memory }: Arrived) {
+    fn start(&mut self, Arrived { concurrency, frame, mut reservation }: Arrived) {
         let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
         let bytes = frame.len();
         self.frames_bytes += bytes;
         self.placement.carries_records |= concurrency != Concurrency::Exclusive;
 
-        let service = &self.shared.service;
-        let connection = &self.connection;
-        let call = || match service.call(connection, frame) {
-            Reply::Ready(Ok(response)) => Reply::Ready(admit(&self.shared, connection, response)),
-            reply => reply,
-        };
+        let call = || self.shared.service.call(&self.connection, frame, &mut reservation);
         match std::panic::catch_unwind(AssertUnwindSafe(call)) {
             Ok(Reply::Ready(Ok(response))) => {
                 self.release_frames(bytes);
-                self.pipeline.push_ready(api_key, self.now, response);
+                let pushed = {
+                    let resize = resize(&self.shared, &self.connection);
+                    self.pipeline.push_ready(api_key, self.now, response, reservation, &resize)
+                };
+                if let Err(reason) = pushed {
+                    self.drain(CloseEvent::asked_by_handler(&reason), HALF_CLOSED_GRACE);
+                }
             }
             Ok(Reply::Pending(response)) => {
-                let memory = if service.keeps_frame(api_key) { memory } else { None };
-                let frame = RequestFrame { bytes, _memory: memory };
-                self.pipeline.push_pending(api_key, concurrency, self.now, frame, response);
+                let holds = RequestHolds { frame_bytes: bytes, reservation };
+                self.pipeline.push_pending(api_key, concurrency, self.now, holds, response);
             }
             Ok(Reply::Ready(Err(reason))) => {
                 self.release_frames(bytes);
@@ -215,7 +225,7 @@ impl ConnectionTask {
         }
     }
 
-    /// Releases the memory of frames whose responses are ready.
+    /// Stops counting frames whose responses are ready against the connection's limit.
     pub(super) fn release_frames(&mut self, bytes: usize) {
         self.frames_bytes = self.frames_bytes.saturating_sub(bytes);
     }

@@ -1,12 +1,16 @@
 //! Limits on the memory and connections that a client can use.
 
 use std::io::Write as _;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use harness::{TIMEOUT, eventually_blocking, pause_blocking};
+use ketcd::broker::requests::memory::RequestMemory;
 use ketcd::server::ServerOptions;
 
-use crate::server::service::{Client, ECHO, GATED, LARGE_RESPONSE, options, request, start, stays};
+use crate::server::service::{
+    Client, ECHO, GATED, LARGE_RESPONSE, TestService, options, request, start, start_with, stays,
+};
 
 #[test]
 fn requests_in_flight_are_limited_per_connection() {
@@ -195,15 +199,45 @@ fn responses_for_a_client_that_does_not_read_are_limited() {
     }
 }
 
+/// A service with 128 KiB for responses, and an assured part of 672 KiB.
+fn with_little_memory() -> Arc<TestService> {
+    TestService::with_memory(RequestMemory::new(1 << 20, 4 << 20))
+}
+
+#[test]
+fn each_client_that_does_not_read_overdraws_the_memory_by_one_response() {
+    const CLIENTS: usize = 8;
+    let running = start_with(options(), with_little_memory());
+    let memory = &running.service.memory;
+    // The responses stand behind one that is not ready, so no socket takes them.
+    let mut frames = request(0, GATED, 0, 0);
+    frames.extend((1..30).flat_map(|n| request(n, LARGE_RESPONSE, 200, 0)));
+    let mut clients: Vec<_> = (0..CLIENTS).map(|_| running.connect()).collect();
+    for client in &mut clients {
+        client.send(&frames);
+    }
+
+    let one_each = CLIENTS * ((200 << 10) + 8);
+    eventually_blocking("each client has a response", || memory.used_bytes() >= one_each);
+    stays("no client gets a second response", || memory.used_bytes() == one_each);
+
+    running.service.gate.add_permits(CLIENTS);
+    for client in &mut clients {
+        for n in 0..30 {
+            assert_eq!(client.reply().0, n);
+        }
+    }
+    eventually_blocking("all memory is given back", || memory.used_bytes() == 0);
+}
+
 #[test]
 fn client_that_reads_nothing_is_closed_after_timeout() {
     // The timeout shrinks to a thirtieth if all clients together leave too much unread.
-    let soon = ServerOptions { unread_timeout: Duration::from_millis(300), ..options() };
     let longer_than_the_test = TIMEOUT + Duration::from_secs(30);
-    let short_of_memory =
-        ServerOptions { unread_timeout: longer_than_the_test, unread_bytes_max: 1 << 20, ..options() };
-    for options in [soon, short_of_memory] {
-        let running = start(options);
+    for (unread_timeout, service) in
+        [(Duration::from_millis(300), TestService::new()), (longer_than_the_test, with_little_memory())]
+    {
+        let running = start_with(ServerOptions { unread_timeout, ..options() }, service);
         let mut client = running.connect();
         client.send(&(0..100).flat_map(|n| request(n, LARGE_RESPONSE, 256, 0)).collect::<Vec<_>>());
         eventually_blocking("it is closed", || {

@@ -11,6 +11,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use harness::{TIMEOUT, eventually_blocking, pause_blocking};
+use ketcd::broker::requests::memory::RequestMemory;
+use ketcd::broker::requests::reservation::Reservation;
 use ketcd::handlers::{CloseReason, Concurrency, Connection, Reply, Response, Service};
 use ketcd::server::{ListenerOptions, Server, ServerOptions};
 use tokio::sync::Semaphore;
@@ -37,14 +39,20 @@ pub struct TestService {
     /// Each permit releases one [`GATED`] response.
     pub gate: Arc<Semaphore>,
     pub order: Mutex<Vec<i32>>,
+    pub memory: RequestMemory,
 }
 
 impl TestService {
     pub fn new() -> Arc<Self> {
+        Self::with_memory(RequestMemory::new(2 << 30, 8 << 30))
+    }
+
+    pub fn with_memory(memory: RequestMemory) -> Arc<Self> {
         Arc::new(Self {
             calls: AtomicUsize::new(0),
             gate: Arc::new(Semaphore::new(0)),
             order: Mutex::default(),
+            memory,
         })
     }
 
@@ -61,7 +69,11 @@ impl Service for TestService {
         }
     }
 
-    fn call(&self, _connection: &Arc<Connection>, frame: Bytes) -> Reply {
+    fn memory(&self) -> &RequestMemory {
+        &self.memory
+    }
+
+    fn call(&self, _connection: &Arc<Connection>, frame: Bytes, _: &mut Reservation) -> Reply {
         self.calls.fetch_add(1, Ordering::SeqCst);
         let correlation = i32::from_be_bytes(frame[4..8].try_into().unwrap());
         let argument = frame.get(9..11).map_or(0, |bytes| u16::from_be_bytes(bytes.try_into().unwrap()));
@@ -137,7 +149,10 @@ pub struct Running {
 }
 
 pub fn start(options: ServerOptions) -> Running {
-    let service = TestService::new();
+    start_with(options, TestService::new())
+}
+
+pub fn start_with(options: ServerOptions, service: Arc<TestService>) -> Running {
     let server = Server::start(options, service.clone()).unwrap();
     let address = server.listeners()[0].address;
     Running { server, service, address }

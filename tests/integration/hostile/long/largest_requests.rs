@@ -146,7 +146,7 @@ impl Sample {
     /// The number of elements in `array` with which the request needs all but a hundredth of the most memory
     /// that a request can get.
     fn largest_count(&self, array: &Array, filling: Filling) -> usize {
-        let bytes_max = RequestMemory::new(BUDGET_BYTES).largest_bytes();
+        let bytes_max = RequestMemory::new(BUDGET_BYTES, 4 * BUDGET_BYTES).largest_bytes();
         let mut count = 100;
         // The memory is nearly proportional to the count, so each step comes much closer.
         for _ in 0..10 {
