@@ -26,13 +26,19 @@ use std::task::{Context, Poll};
 
 use tokio::sync::{AcquireError, OwnedSemaphorePermit, Semaphore};
 
-/// The users of large buffers. Each has a fixed part of the memory limit, so that none can make another wait.
+/// The users of large buffers. Each has a fixed share of the memory limit, so that none can make another
+/// wait.
+///
+/// The shares add up to the limit. The pools on the heap have seven eighths, and [`MemoryPool::ReadAhead`] is
+/// page cache, which Linux evicts when the program and its metadata need the room.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MemoryPool {
     /// The frames of all connections, unless `queued.max.request.bytes` is set.
     Frames,
     /// The work of handlers, and then their responses. It follows `queued.max.request.bytes` too.
     Handlers,
+    /// Responses that are larger than the estimates of their requests. It is an eighth of `Handlers`.
+    Responses,
     /// Decompressed records.
     Decompression,
     /// The maps of keys and the write buffers of all cleaner threads.
@@ -42,26 +48,47 @@ pub enum MemoryPool {
     /// The responses that the fetchers of a follower get from one leader.
     ReplicaFetches,
     /// The page cache with the next records of all readers that are behind. Their responses may load as much
-    /// again. With more, Linux would evict records before they are sent.
+    /// again, into the page cache that the other pools leave. With more, Linux would evict records before
+    /// they are sent.
     ReadAhead,
     /// Blocks of records from the bucket, unless `remote.storage.cache.bytes` is set.
     RemoteCache,
+    /// The partitions that fetch sessions remember.
     FetchSessions,
+    /// The partitions that share sessions remember.
     ShareSessions,
-    /// The state of idempotent producers. It cannot be limited, so health warns above this part.
-    Producers,
 }
 
 impl MemoryPool {
-    /// Its bytes in a process that may use `limit_bytes`.
+    /// Every pool, for the sum of the shares.
+    pub const ALL: [Self; 11] = [
+        Self::Frames,
+        Self::Handlers,
+        Self::Responses,
+        Self::Decompression,
+        Self::Cleaner,
+        Self::DecodedRequest,
+        Self::ReplicaFetches,
+        Self::ReadAhead,
+        Self::RemoteCache,
+        Self::FetchSessions,
+        Self::ShareSessions,
+    ];
+
+    /// Returns the bytes of this pool in a process that may use `limit_bytes`.
     pub const fn of(self, limit_bytes: usize) -> usize {
-        limit_bytes
-            / match self {
-                Self::Frames | Self::Handlers => 4,
-                Self::Decompression | Self::Cleaner | Self::ReadAhead | Self::Producers => 8,
-                Self::RemoteCache => 16,
-                Self::DecodedRequest | Self::ReplicaFetches | Self::FetchSessions | Self::ShareSessions => 32,
-            }
+        let thirty_seconds = match self {
+            Self::Frames | Self::Handlers => 8,
+            Self::ReadAhead => 4,
+            Self::Decompression => 3,
+            Self::Cleaner | Self::RemoteCache => 2,
+            Self::Responses
+            | Self::DecodedRequest
+            | Self::ReplicaFetches
+            | Self::FetchSessions
+            | Self::ShareSessions => 1,
+        };
+        limit_bytes / 32 * thirty_seconds
     }
 }
 
@@ -262,6 +289,14 @@ mod tests {
 
     fn grow(held: &mut HeldMemory, step: usize, rest: usize) -> bool {
         held.poll_grow(&mut Context::from_waker(Waker::noop()), step, rest, true).is_ready()
+    }
+
+    #[test]
+    fn shares_add_up_to_at_most_the_limit() {
+        for limit in [0, 31, 1_000_003, 64 << 20, 512 << 20, 4 << 30, usize::MAX] {
+            let sum: u128 = MemoryPool::ALL.iter().map(|pool| pool.of(limit) as u128).sum();
+            assert!(sum <= limit as u128, "{sum} of {limit}");
+        }
     }
 
     #[test]

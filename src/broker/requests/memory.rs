@@ -191,6 +191,11 @@ impl RequestMemory {
         self.others.largest_bytes()
     }
 
+    /// The size of the budget, with the part for responses.
+    pub fn total_bytes(&self) -> usize {
+        self.fetches.total_bytes() + self.others.total_bytes() + self.responses.total_bytes()
+    }
+
     /// The memory that handlers and unsent responses hold.
     pub fn used_bytes(&self) -> usize {
         self.fetches.used_bytes() + self.others.used_bytes() + self.responses.used_bytes()

@@ -80,7 +80,7 @@ keys! {
         /// Maximum size of a request. The connection is closed if a request is larger.
         socket_request_max_bytes: usize = "socket.request.max.bytes = 104857600 (int >=1 high)";
         /// Maximum memory for received requests on all connections. Above it, no further requests are read.
-        /// Handling them and sending their responses may take as much again. -1: a quarter of the
+        /// Handling them and sending their responses may take 9/8 as much. -1: a quarter of the
         /// memory limit.
         queued_max_request_bytes: usize = "queued.max.request.bytes = -1 (long)", set_later;
         /// Memory limit of the machine or the container; a guess if neither reports one.

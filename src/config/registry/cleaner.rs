@@ -22,7 +22,7 @@ keys! {
         io_max_bytes_per_second: f64 =
             "log.cleaner.io.max.bytes.per.second = 1.7976931348623157E308 (double cluster-wide)";
         /// Memory of all cleaner threads together for the offsets of the latest keys. It is allocated only
-        /// while a log is compacted, and is at most 1/8 of the memory limit.
+        /// while a log is compacted, and is at most 1/16 of the memory limit.
         dedupe_buffer_bytes: u64 = "log.cleaner.dedupe.buffer.size = 134217728 (long cluster-wide bytes)";
         /// Memory of all cleaner threads together for reading and writing.
         io_buffer_bytes: usize = "log.cleaner.io.buffer.size = 524288 (int >=0 cluster-wide bytes)";
@@ -72,6 +72,8 @@ mod tests {
             let all = (config.map_bytes() + config.write_buffer_bytes() as u64) * threads as u64;
             assert!((15 << 20..=16 << 20).contains(&all), "{threads} threads: {all}");
         }
+        let small = CleanerConfig::default().within(1 << 20);
+        assert!(small.map_bytes() + small.write_buffer_bytes() as u64 <= 1 << 20);
         assert_eq!(CleanerConfig::default().within(1 << 30), CleanerConfig::default());
     }
 }

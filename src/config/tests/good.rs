@@ -529,8 +529,8 @@ fn stored_values_that_break_a_rule_do_not_block_other_changes() {
 #[test]
 fn log_cleaner_configuration_follows_dynamic_keys() {
     let defaults = load(&options(Mode::Dev)).unwrap().cleaner(&Dynamic::default());
-    // The memory limit counts as 1 GiB here. The map gets an eighth, without the write buffer.
-    let dedupe_buffer_bytes = (128 << 20) - (256 << 10);
+    // The memory limit counts as 1 GiB here. The map gets a sixteenth, without the write buffer.
+    let dedupe_buffer_bytes = (64 << 20) - (256 << 10);
     assert_eq!(defaults, CleanerConfig { dedupe_buffer_bytes, ..CleanerConfig::default() });
     let config = with_set(Mode::Dev, &["log.cleaner.threads=2", "log.cleaner.dedupe.buffer.size=1000"]);
     let fixed = config.cleaner(&Dynamic::default());

@@ -154,11 +154,11 @@ const MEMORY_BYTES_DEFAULT: usize = 1 << 30;
 
 static MEMORY: OnceLock<Arc<MemoryBudget>> = OnceLock::new();
 
-/// Sets the memory limit for all decompressed records of the process. One batch may use half of it. Has an
-/// effect only once, before the first decompression.
+/// Sets the memory limit for all decompressed records of the process. One batch may use two thirds of it.
+/// Has an effect only once, before the first decompression.
 pub fn set_memory(total_bytes: usize) {
     // A second broker in the same process shares the budget.
-    let _ = MEMORY.set(Arc::new(MemoryBudget::new(total_bytes, total_bytes / 2)));
+    let _ = MEMORY.set(Arc::new(MemoryBudget::new(total_bytes, total_bytes / 3 * 2)));
 }
 
 /// The budget of the process.

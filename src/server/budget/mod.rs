@@ -251,6 +251,9 @@ mod tests {
     use std::sync::atomic::Ordering;
     use std::task::Waker;
 
+    use ketcd_base::types::memory::MemoryPool;
+    use ketcd_broker::requests::memory::RequestMemory;
+
     use super::*;
 
     const MIB: usize = 1 << 20;
@@ -323,6 +326,23 @@ mod tests {
         let budget = Budget::new(128 * MIB, 100 * MIB);
         assert!(budget.frame_bytes_max() >= 100 * MIB);
         assert_eq!(budget.total_bytes(), 128 * MIB);
+    }
+
+    #[test]
+    fn budgets_with_their_minimum_sizes_and_the_other_pools_fit_into_the_limit() {
+        for limit in [16, 32, 64, 100, 127, 128, 256, 512, 1_000, 4_096, 1 << 20].map(|mib| mib * MIB) {
+            let queued = MemoryPool::Frames.of(limit);
+            let size = |pool| match pool {
+                MemoryPool::Frames => Budget::new(queued, 100 * MIB).total_bytes(),
+                MemoryPool::Handlers => RequestMemory::new(queued, limit).total_bytes(),
+                // The budget of the handlers includes it.
+                MemoryPool::Responses => 0,
+                other => other.of(limit),
+            };
+
+            let sum: usize = MemoryPool::ALL.into_iter().map(size).sum();
+            assert!(sum <= limit, "{sum} of {limit}");
+        }
     }
 
     #[test]

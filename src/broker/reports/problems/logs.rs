@@ -3,7 +3,6 @@
 use std::ops::Range;
 
 use ketcd_base::types::TopicPartition;
-use ketcd_base::types::memory::MemoryPool;
 use ketcd_base::types::words::{self, count_with_first};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_log::{ProducerUsage, Stray, Unusable};
@@ -16,12 +15,14 @@ const LOOK_FOR_LOGS: &str = "check that log.dirs is right, and that no other bro
 const ACCEPT: &str = "`ketcd cluster accept-loss` lists all losses, and ends this report";
 /// The most ranges of offsets in one message.
 const LISTED_MAX: usize = 20;
+/// Health warns if producers take more than one part in this many of the memory. Their state has no limit.
+const PRODUCERS_PART: usize = 8;
 
 impl Reports {
     pub(super) fn many_producers(&self) -> Option<Problem> {
         let ProducerUsage { states, bytes } = ProducerUsage::of_process();
         let memory = self.cx.broker_config().memory_limit_bytes;
-        if bytes <= MemoryPool::Producers.of(memory) {
+        if bytes <= memory / PRODUCERS_PART {
             return None;
         }
 
