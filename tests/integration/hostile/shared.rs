@@ -13,7 +13,7 @@ use crate::broker::wire;
 use crate::hostile::MIB;
 
 /// The memory of a small pod.
-const MEMORY_BYTES: usize = 512 * MIB;
+pub const MEMORY_BYTES: usize = 512 * MIB;
 /// Memory that the allocator and caches may keep after an attack.
 const KEPT_BYTES: usize = 96 * MIB;
 

@@ -19,11 +19,11 @@ use crate::hostile::{MIB, is_long};
 const FRAME_BYTES_MAX: usize = 100 * MIB;
 
 /// The parameters of an attack.
-struct Attack<'a> {
-    broker: &'a LimitedBroker,
-    address: &'a str,
-    topic: &'a Topic,
-    normal_client: &'a NormalClient,
+pub struct Attack<'a> {
+    pub broker: &'a LimitedBroker,
+    pub address: &'a str,
+    pub topic: &'a Topic,
+    pub normal_client: &'a NormalClient,
 }
 
 /// Returns when all clients of the attack have finished.
@@ -69,7 +69,7 @@ fn hostile_clients_neither_stop_a_small_broker_nor_its_normal_clients() {
     }
 }
 
-fn hostile(address: &str) -> TcpStream {
+pub fn hostile(address: &str) -> TcpStream {
     let socket = TcpStream::connect(address).expect("the broker accepts connections");
     socket.set_read_timeout(Some(TIMEOUT)).unwrap();
     socket.set_write_timeout(Some(TIMEOUT)).unwrap();
@@ -77,7 +77,7 @@ fn hostile(address: &str) -> TcpStream {
 }
 
 /// Runs `count` hostile clients at once.
-fn at_once(count: usize, client: impl Fn(usize) + Sync) {
+pub fn at_once(count: usize, client: impl Fn(usize) + Sync) {
     std::thread::scope(|scope| {
         for number in 0..count {
             let client = &client;
@@ -101,14 +101,14 @@ fn produce_head(topic: &str, records_bytes: usize) -> BytesMut {
     body
 }
 
-fn produce_frame(topic: &str, records: &Bytes) -> Bytes {
+pub fn produce_frame(topic: &str, records: &Bytes) -> Bytes {
     let mut body = produce_head(topic, records.len());
     body.put_slice(records);
     wire::request(0, 7, 1, &body)
 }
 
 /// Clients announce the largest frame, send a part of it, and keep the connection open.
-fn half_sent_frames(attack: &Attack<'_>) {
+pub fn half_sent_frames(attack: &Attack<'_>) {
     let part = vec![0; MIB];
     let sockets: Vec<_> = (0..100)
         .map(|number| {
@@ -130,7 +130,7 @@ fn half_sent_frames(attack: &Attack<'_>) {
 }
 
 /// Clients send whole frames of the largest size at the same time.
-fn largest_frames(attack: &Attack<'_>) {
+pub fn largest_frames(attack: &Attack<'_>) {
     let head = produce_head(&attack.topic.name, 0).len() + wire::request(0, 7, 1, &[]).len() - 4;
     let records_bytes = FRAME_BYTES_MAX - head;
     let head = wire::request(0, 7, 1, &produce_head(&attack.topic.name, records_bytes));
@@ -152,7 +152,7 @@ fn largest_frames(attack: &Attack<'_>) {
 }
 
 /// A batch of some kilobytes whose only record has `bytes`.
-fn bomb(bytes: usize) -> Bytes {
+pub fn bomb(bytes: usize) -> Bytes {
     let value = String::from_utf8(vec![b'0'; bytes]).unwrap();
     build(BatchBuilder::new().codec(Codec::Zstd, None), &[(now_ms(), &value)])
 }
@@ -217,7 +217,7 @@ fn fetch_sessions(attack: &Attack<'_>) {
 }
 
 /// Clients fetch the whole log again and again without reading the answers.
-fn clients_that_do_not_read(attack: &Attack<'_>) {
+pub fn clients_that_do_not_read(attack: &Attack<'_>) {
     let mut metadata = BytesMut::new();
     metadata.put_i32(-1);
     let frame = wire::request(3, 1, 1, &metadata);
