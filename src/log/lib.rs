@@ -19,7 +19,9 @@
 //! | `cleaner`, `moves`, [`adopt`] | compaction; moving a log that is in use to another directory; logs of a stopped broker |
 //! | `dirs` | all directories and their logs: start, stop, housekeeping, deletion, strays |
 //!
-//! Begin reading at [`Log`], and then read `partition_log/write/` and `partition_log/read/`.
+//! Begin reading at [`Log`], and then read `partition_log/write/` and `partition_log/read/`. Any thread may
+//! call the methods of a `Log`. The operations that need the log's writer are methods of `Writing`, which
+//! only `partition_log/writer_queue.rs` can create.
 //!
 //! # Waiting for the disk
 //!

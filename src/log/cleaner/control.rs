@@ -25,7 +25,7 @@ use super::run::{self, Cleaned};
 use super::schedule::{DueLog, Outcome, Schedule};
 use crate::background::io_threads::Work;
 use crate::background::stop_signal::Stop;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::partition_log::{Log, LogTable};
 
 /// The pause between two checks whether etcd or the replicas have responded. They usually do within it.
@@ -100,7 +100,7 @@ impl Control {
     pub fn with_log<T: Send + 'static>(
         &self,
         log: &Arc<Log>,
-        work: impl FnOnce(&Arc<Log>, &mut WriterState) -> T + Send + 'static,
+        work: impl FnOnce(&mut Writing<'_, WriterState>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
         log.run_and_wait(Work::Rewrite, work, &self.stop).ok_or(Stopped::Aborted)
     }
@@ -314,7 +314,7 @@ impl Control {
     fn roll(&self, log: &Arc<Log>) -> Result<(), Stopped> {
         // The log may be idle, or its disk full. Without preallocation, the new segment needs a few pages.
         let topic = TopicConfig { preallocate: false, ..TopicConfig::clone(&log.config()) };
-        self.with_log(log, move |log, state| log.writer(state)?.roll(log, &topic))??;
+        self.with_log(log, move |writing| writing.open()?.roll(&topic))??;
         self.planner.note_roll(log);
 
         // The last records of a busy log are still on their way to the replicas. Without this short wait,

@@ -18,7 +18,6 @@ use super::{Stopped, space};
 use crate::format::file_names::SegmentFile;
 use crate::format::offset;
 use crate::partition_log::Log;
-use crate::partition_log::recovery::swap;
 use crate::segment::Segment;
 
 /// A segment below this size is merged with its neighbours even if none of its records is removed.
@@ -181,15 +180,15 @@ impl<'a> Rewriter<'a> {
 
         let newest = Arc::clone(&self.newest);
         let keys_end = offset(self.filter.map.latest_offset() + 1);
-        self.run.with_log(move |log, state| {
-            if !log.has_segment(&newest) {
+        self.run.with_log(move |writing| {
+            if !writing.log.has_segment(&newest) {
                 // The log was truncated, so the older records are the newest ones again.
-                swap::discard(log, base);
+                writing.discard_cleaned(base);
                 return Err(Stopped::Aborted);
             }
-            swap::swap(log, state, &sources, &finished, keys_end)?;
+            writing.swap(&sources, &finished, keys_end)?;
             if replaced == DeleteWhen::Now {
-                swap::remove_replaced(log, &sources);
+                writing.remove_replaced(&sources);
             }
             Ok(())
         })?
@@ -202,7 +201,7 @@ fn create_target(run: &Run<'_>, first: &Arc<Segment>) -> Result<Target, Stopped>
 
     let base = first.base_offset();
     let buffer_bytes = run.config.write_buffer_bytes();
-    Ok(run.with_log(move |log, _| Target::create(log, base, buffer_bytes))??)
+    Ok(run.with_log(move |writing| Target::create(writing.log, base, buffer_bytes))??)
 }
 
 /// Calls `each` with every batch of a segment and with what the filter keeps of it, until it returns false.

@@ -23,9 +23,8 @@ use crate::error::{ReadError, Unusable};
 use crate::format::offset;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
-use crate::partition_log::recovery::swap;
 use crate::partition_log::segment_list::SegmentList;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::segment::Segment;
 use crate::segment::list::Notes;
 
@@ -62,7 +61,7 @@ pub fn clean(log: &Arc<Log>, plan: &CleaningPlan, turn: Turn, control: &Control)
         Err(bad @ Stopped::Bad { .. }) => {
             // If the log is being truncated or deleted, missing bytes are no damage: wait for the end of
             // that.
-            control.with_log(log, |_, _| ())?;
+            control.with_log(log, |_| ())?;
             return Err(pace.check().err().unwrap_or(bad));
         }
         done => done?,
@@ -101,7 +100,7 @@ impl Run<'_> {
     fn clean(&self, plan: &CleaningPlan) -> Result<(i64, usize), Stopped> {
         // The log may have been closed as idle since it was chosen.
         self.log.touch();
-        self.control.with_log(self.log, |log, state| drop(log.writer(state)))?;
+        self.control.with_log(self.log, |writing| drop(writing.open()))?;
         let first_dirty = self.first_dirty(plan)?;
         let upper = self.upper(plan)?;
         let has_segments = !self.sealed_before(upper)?.is_empty();
@@ -291,8 +290,8 @@ impl Run<'_> {
 
     /// The active producers whose last batch may be in the part to clean.
     fn producers(&self, upper: i64) -> Result<HashMap<i64, LastRecord>, Stopped> {
-        let producers = self.with_log(move |log, state| {
-            let writer = log.writer(state)?;
+        let producers = self.with_log(move |writing| {
+            let writer = writing.open()?.writer;
             let last = writer.producers.iter().map(|(id, state)| {
                 let last_offset = state.batches().last().map(|batch| batch.last_offset);
                 (id, LastRecord { last_offset, epoch: state.epoch })
@@ -304,23 +303,23 @@ impl Run<'_> {
 
     /// Gives a log that was never cleaned the checkpoint `first_dirty`, which shows that it may have gaps.
     fn allow_gaps(&self, first_dirty: i64) -> Result<(), Stopped> {
-        self.with_log(move |log, state| {
+        self.with_log(move |writing| {
             // This fails if the log was deleted. Another log may have its name now.
-            log.writer(state)?;
-            if log.cleaned_offset().is_some() {
+            writing.open()?;
+            if writing.log.cleaned_offset().is_some() {
                 // A full disk may have no room for the file.
                 return Ok(());
             }
-            store_checkpoint(log, first_dirty, None)
+            writing.store_cleaned_offset(first_dirty, None)
         })??;
         Ok(())
     }
 
     /// Stores on the disk that everything below `end` is clean, and when its first tombstone expires.
     fn store_cleaned(&self, end: i64, next_horizon: Millis) -> Result<(), Stopped> {
-        self.with_log(move |log, state| {
-            log.writer(state)?;
-            store_checkpoint(log, end, Some(next_horizon))
+        self.with_log(move |writing| {
+            writing.open()?;
+            writing.store_cleaned_offset(end, Some(next_horizon))
         })??;
         self.control.planner.note_next_horizon(self.log, next_horizon);
         Ok(())
@@ -329,19 +328,21 @@ impl Run<'_> {
     /// Removes the files of the cleaned segment at `base`, which will not be swapped in.
     pub fn discard(&self, base: i64) {
         // If the log is gone, so are its files.
-        let _ = self.with_log(move |log, _| swap::discard(log, base));
+        let _ = self.with_log(move |writing| writing.discard_cleaned(base));
     }
 
     pub fn with_log<T: Send + 'static>(
         &self,
-        work: impl FnOnce(&Arc<Log>, &mut WriterState) -> T + Send + 'static,
+        work: impl FnOnce(&mut Writing<'_, WriterState>) -> T + Send + 'static,
     ) -> Result<T, Stopped> {
         self.control.with_log(self.log, work)
     }
 }
 
-/// The caller holds the log's writer.
-fn store_checkpoint(log: &Log, end: i64, next_horizon: Option<Millis>) -> Result<(), Unusable> {
-    log.append_notes(Notes { cleaned: Some(end), next_horizon, ..Notes::default() });
-    log.store_offset(Checkpoint::Cleaner, offset(end))
+impl Writing<'_, WriterState> {
+    /// Stores that the log is clean below `end`, in its segment list and in the cleaner's checkpoint.
+    fn store_cleaned_offset(&self, end: i64, next_horizon: Option<Millis>) -> Result<(), Unusable> {
+        self.append_notes(Notes { cleaned: Some(end), next_horizon, ..Notes::default() });
+        self.log.store_offset(Checkpoint::Cleaner, offset(end))
+    }
 }

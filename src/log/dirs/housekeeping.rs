@@ -24,7 +24,6 @@ use crate::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log_dir::settings_check::Confirmation;
 use crate::partition_log::Log;
 use crate::partition_log::registry::LogRegistry;
-use crate::partition_log::writer_queue::WriterState;
 use crate::segment::Segment;
 
 /// Interval of the rounds.
@@ -303,9 +302,9 @@ fn expire_producers(logs: &[Arc<Log>], now: Millis) {
         let before = log.producers_expire_before(now);
         if log.with_open_writer(|writer| writer.producers.expire(before)).is_none() && log.is_busy() {
             // A storage thread has the writer, and on a slow disk it would have it at the next check too.
-            drop(log.submit(move |_, state| {
-                if let WriterState::Open(writer) = state {
-                    writer.producers.expire(before);
+            drop(log.submit(move |writing| {
+                if let Some(open) = writing.if_open() {
+                    open.writer.producers.expire(before);
                 }
                 Ok::<_, Unusable>(())
             }));

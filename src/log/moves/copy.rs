@@ -109,7 +109,7 @@ impl Copy {
     }
 
     /// Adds the other files of the log. The caller holds the log's writer, and has called
-    /// [`Log::finish_files`] and [`Copy::catch_up`].
+    /// `Writing::finish_files` and [`Copy::catch_up`].
     pub fn finish(&self, log: &Log) -> Result<(), Stopped> {
         let failed = |error| self.to.write_error("copy of a log", error);
         // The producer state at the log's end.

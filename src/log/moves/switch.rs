@@ -32,8 +32,7 @@ use crate::log_dir::LogDir;
 use crate::log_dir::gate::{self, Permit};
 use crate::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::partition_log::Log;
-use crate::partition_log::writer::Writer;
-use crate::partition_log::writer_queue::{Closed, PendingSwitch, WriterState};
+use crate::partition_log::writer_queue::{Closed, PendingSwitch, WriterState, Writing};
 
 /// Most bytes that are copied while appends wait.
 pub const REST_BYTES_MAX: u64 = 4 << 20;
@@ -96,54 +95,59 @@ struct Switch {
     closed: Closed,
 }
 
-/// Replaces `log` by `copy`, if few bytes are missing and the move was not cancelled. The caller holds the
-/// log's writer.
-///
-/// Errors: [`Stopped`]: the log is still in its old directory. After an error in steps 3 to 5, the next use
-/// of the log repeats them, unless the new directory has failed.
-pub fn switch(log: &Arc<Log>, state: &mut WriterState, copy: &mut Copy, one: &Move) -> Result<(), Stopped> {
-    let writer = log.writer(state)?;
-    let segments = log.segments().ok_or(Stopped::Changed)?;
-    if copy.missing_bytes(&segments) > REST_BYTES_MAX {
-        return Err(Stopped::Changed);
+impl Writing<'_, WriterState> {
+    /// Replaces the log by `copy`, if few bytes are missing and the move was not cancelled.
+    ///
+    /// Errors: [`Stopped`]: the log is still in its old directory. After an error in steps 3 to 5, the next
+    /// use of the log repeats them, unless the new directory has failed.
+    pub(super) fn switch_to(&mut self, copy: &mut Copy, one: &Move) -> Result<(), Stopped> {
+        let log = self.log;
+        let mut open = self.open()?;
+        let segments = log.segments().ok_or(Stopped::Changed)?;
+        if copy.missing_bytes(&segments) > REST_BYTES_MAX {
+            return Err(Stopped::Changed);
+        }
+        if !one.begin_to_switch() {
+            return Err(Stopped::Cancelled);
+        }
+        let closed = open.writer.closed();
+        if let Err(stopped) = open.complete_copy(copy) {
+            // The writer's segment may be sealed.
+            self.close_unfinished();
+            return Err(stopped);
+        }
+        log.segments().iter().flat_map(|all| all.iter()).for_each(|segment| segment.set_replaced());
+        self.set_segments(None);
+        self.note_files_closed();
+        let to = Arc::clone(&copy.to);
+        let directory = copy.directory.clone();
+        *self.writer = WriterState::Moved(Box::new(Switch { to, directory, closed }));
+        self.open()?;
+        if !log.is_in(&copy.to) {
+            // The log stays, because the new directory has failed.
+            copy.to.check()?;
+        }
+        Ok(())
     }
-    if !one.begin_to_switch() {
-        return Err(Stopped::Cancelled);
-    }
-    let closed = writer.closed();
-    if let Err(stopped) = complete(log, writer, copy) {
-        // The writer's segment may be sealed.
-        log.close_unfinished(state);
-        return Err(stopped);
-    }
-    log.segments().iter().flat_map(|all| all.iter()).for_each(|segment| segment.set_replaced());
-    log.set_segments(None);
-    log.note_files_closed();
-    let to = Arc::clone(&copy.to);
-    let directory = copy.directory.clone();
-    *state = WriterState::Moved(Box::new(Switch { to, directory, closed }));
-    log.writer(state)?;
-    if !log.is_in(&copy.to) {
-        // The log stays, because the new directory has failed.
-        copy.to.check()?;
-    }
-    Ok(())
 }
 
-/// Steps 1 and 2.
-fn complete(log: &Arc<Log>, writer: &mut Writer, copy: &mut Copy) -> Result<(), Stopped> {
-    log.finish_files(writer)?;
-    copy.catch_up(log, true, |_, _| Ok(()))?;
-    copy.finish(log)?;
-    let volume = &copy.to.volume;
-    let failed = |error| copy.to.write_error("move of a log", error);
-    let note = serde_json::to_vec(&MovedLog::of(log)).map_err(|error| failed(error.into()))?;
-    volume.write_atomically(&format!("{}/{MOVED_LOG}", copy.directory), &note).map_err(failed)?;
-    volume.sync_directory(&copy.directory).map_err(failed)?;
-    let moved = moved_name(&copy.directory);
-    volume.rename(&copy.directory, &moved).map_err(failed)?;
-    copy.directory = moved;
-    Ok(())
+impl Writing<'_> {
+    /// Completes the copy and makes it valid. These are steps 1 and 2 at the head of this file.
+    fn complete_copy(&mut self, copy: &mut Copy) -> Result<(), Stopped> {
+        let log = self.log;
+        self.finish_files()?;
+        copy.catch_up(log, true, |_, _| Ok(()))?;
+        copy.finish(log)?;
+        let volume = &copy.to.volume;
+        let failed = |error| copy.to.write_error("move of a log", error);
+        let note = serde_json::to_vec(&MovedLog::of(log)).map_err(|error| failed(error.into()))?;
+        volume.write_atomically(&format!("{}/{MOVED_LOG}", copy.directory), &note).map_err(failed)?;
+        volume.sync_directory(&copy.directory).map_err(failed)?;
+        let moved = moved_name(&copy.directory);
+        volume.rename(&copy.directory, &moved).map_err(failed)?;
+        copy.directory = moved;
+        Ok(())
+    }
 }
 
 fn moved_name(future: &str) -> String {
@@ -152,8 +156,9 @@ fn moved_name(future: &str) -> String {
 
 impl PendingSwitch for Switch {
     /// Steps 3 to 5.
-    fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable> {
-        match self.to.check().and_then(|()| self.replace(log)) {
+    fn finish_switch(&self, writing: &Writing<'_, WriterState>) -> Result<Closed, Unusable> {
+        let log = writing.log;
+        match self.to.check().and_then(|()| self.replace(writing)) {
             Err(error) if self.to.check().is_err() && self.refuse_copy(log)? => {
                 warn!(
                     partition = %log.partition(), %error,
@@ -185,14 +190,15 @@ impl Switch {
         Ok(true)
     }
 
-    fn replace(&self, log: &Arc<Log>) -> Result<(), Unusable> {
+    fn replace(&self, writing: &Writing<'_, WriterState>) -> Result<(), Unusable> {
+        let log = writing.log;
         let from = Arc::clone(&log.log_dir());
         let to = &self.to;
         let failed = |error| to.write_error("move of a log", error);
         // ORDER: the rename of the copy is synced before anything of the old log is removed.
         to.volume.sync_directory("").map_err(failed)?;
         to.take_over(log.partition(), &MovedLog::of(log)).map_err(failed)?;
-        log.change_dir(to, || {
+        writing.change_dir(to, || {
             from.rename_for_deletion(log.partition(), log.config_ref().file_delete_delay_ms)
                 .map_err(|error| from.write_error("move of a log", error))?;
             to.volume.rename(&self.directory, &log.directory()).map_err(failed)

@@ -14,13 +14,13 @@ use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::copy::Copy;
-use super::switch::{REST_BYTES_MAX, switch};
+use super::switch::REST_BYTES_MAX;
 use super::{FutureLog, Move, Stopped};
 use crate::background::io_threads::{Work, join};
 use crate::background::stop_signal::Stop;
 use crate::log_dir::LogDir;
 use crate::partition_log::Log;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 
 /// Longest pause between two checks of the rate and of cancellation.
 const PAUSE: Duration = Duration::from_millis(200);
@@ -196,8 +196,8 @@ impl Moves {
             let done = match self.catch_up(one, &mut copy) {
                 Ok(()) => {
                     let moved = Arc::clone(one);
-                    let work = move |log: &Arc<Log>, state: &mut WriterState| {
-                        let done = switch(log, state, &mut copy, &moved);
+                    let work = move |writing: &mut Writing<'_, WriterState>| {
+                        let done = writing.switch_to(&mut copy, &moved);
                         (copy, done)
                     };
                     // This runs as `Work::Check` because it waits long for the disk, and other logs must not

@@ -8,6 +8,7 @@ use parking_lot::Mutex;
 use super::Log;
 use crate::format::index::IndexSums;
 use crate::format::leader_epochs::Epochs;
+use crate::partition_log::writer_queue::Writing;
 use crate::segment::end::SegmentEnd;
 use crate::segment::list::Row;
 
@@ -70,18 +71,20 @@ impl Log {
         self.epochs.entries.lock().epoch_of(offset.get()).map(LeaderEpoch)
     }
 
+    /// Returns all leader epochs with their start offsets, in the form that checkpoints store.
+    pub(crate) fn epoch_entries(&self) -> Vec<(i32, i64)> {
+        self.epochs.entries.lock().entries().to_vec()
+    }
+}
+
+impl<W> Writing<'_, W> {
     /// Returns the row of `ketcd-segments` that describes a segment up to `end`, with the leader epochs of
     /// those batches. Returns `None` if the segment is empty or its last batch is unknown.
     pub(super) fn row_of(&self, end: &SegmentEnd, indexes: IndexSums) -> Option<Row> {
         // A scan would not see the offsets that compaction has removed after the last batch, so the row omits
         // them.
         let end = SegmentEnd { offset: end.last_batch?.next_offset, ..*end };
-        let epochs = self.epochs.entries.lock().within(end.base_offset..end.offset);
+        let epochs = self.log.epochs.entries.lock().within(end.base_offset..end.offset);
         Some(Row { end, indexes, epochs, aborted: None })
-    }
-
-    /// Returns all leader epochs with their start offsets, in the form that checkpoints store.
-    pub(crate) fn epoch_entries(&self) -> Vec<(i32, i64)> {
-        self.epochs.entries.lock().entries().to_vec()
     }
 }

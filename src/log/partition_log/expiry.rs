@@ -27,6 +27,7 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Log;
 use crate::format::offset;
+use crate::partition_log::writer_queue::Writing;
 use crate::segment::list::{CleanCopy, Notes};
 
 /// A follower that has not fetched for this long is absent, so the cleaner stops keeping tombstones for it.
@@ -105,25 +106,6 @@ impl Log {
         MutexGuard::map(self.expiry.lock(), |expiry| &mut **expiry.get_or_insert_default())
     }
 
-    /// Copies the notes on compaction from `ketcd-segments` into memory, where fetches read them. The holder
-    /// of the writer calls this after each change of that list, including the change that opens the log.
-    pub(super) fn load_notes(&self, notes: Notes) {
-        if let Some(end) = notes.removed_end.filter(|end| *end > self.removed_end().get()) {
-            self.lock_expiry().removed(end);
-        }
-        if notes.clean_copy != self.clean_copy() {
-            self.lock_expiry().clean_copy = notes.clean_copy;
-        }
-    }
-
-    /// Removes `ketcd-segments` and forgets what compaction has removed, before the log begins again without
-    /// records.
-    pub(super) fn clear_list(&self) -> io::Result<()> {
-        self.list.clear(&self.location())?;
-        *self.expiry.lock() = None;
-        Ok(())
-    }
-
     /// Returns the offset after the last tombstone or marker that compaction has removed. The value is 0
     /// until the log has been opened once.
     pub fn removed_end(&self) -> Offset {
@@ -149,5 +131,28 @@ impl Log {
     /// log was never compacted.
     pub fn cleaned_end(&self) -> Offset {
         offset(self.cleaned_offset().unwrap_or_default())
+    }
+}
+
+impl<W> Writing<'_, W> {
+    /// Copies the notes on compaction from `ketcd-segments` into memory, where fetches read them. Call it
+    /// after each change of that list, including the change that opens the log.
+    pub(super) fn load_notes(&self, notes: Notes) {
+        let log = self.log;
+        if let Some(end) = notes.removed_end.filter(|end| *end > log.removed_end().get()) {
+            log.lock_expiry().removed(end);
+        }
+        if notes.clean_copy != log.clean_copy() {
+            log.lock_expiry().clean_copy = notes.clean_copy;
+        }
+    }
+
+    /// Removes `ketcd-segments` and forgets what compaction has removed, before the log begins again without
+    /// records.
+    pub(super) fn clear_list(&self) -> io::Result<()> {
+        let log = self.log;
+        log.list.clear(&log.location())?;
+        *log.expiry.lock() = None;
+        Ok(())
     }
 }

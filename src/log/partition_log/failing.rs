@@ -14,7 +14,7 @@ use ketcd_protocol::records::batch::BatchHeader;
 use parking_lot::Mutex;
 
 use super::Log;
-use super::writer_queue::WriterState;
+use super::writer_queue::{WriterState, Writing};
 use crate::error::Unusable;
 use crate::format::file_names::SegmentFile;
 use crate::log_dir::gate::{self, Permit};
@@ -125,46 +125,19 @@ impl Log {
         if self.failure.last.lock().as_deref_mut().is_none_or(was_queued) {
             return MaybeFuture::Ready(false);
         }
-        let repeated = self.submit(move |log, state| {
-            let repeated = log.repeat(state, is_replaceable);
+        let repeated = self.submit(move |writing| {
+            let repeated = writing.repeat(is_replaceable);
             match &repeated {
                 Err(Unusable::Io(_) | Unusable::DiskFull { .. }) => {
-                    log.failure.last.lock().iter_mut().for_each(|failure| failure.is_queued = false);
+                    writing.log.failure.last.lock().iter_mut().for_each(|failure| failure.is_queued = false);
                 }
                 // The failure also ends if the log is damaged or its directory has failed. Other code reports
                 // and repairs those cases.
-                _ => log.end_failure(|_| true),
+                _ => writing.log.end_failure(|_| true),
             }
             repeated
         });
         repeated.map(|repeated| repeated.is_ok())
-    }
-
-    fn repeat(self: &Arc<Self>, state: &mut WriterState, is_replaceable: bool) -> Result<(), Unusable> {
-        let Some(failure) = self.failure.last.lock().clone() else { return Ok(()) };
-        if is_replaceable && self.check_active_file().is_err() {
-            self.reopen_unfinished(state);
-            return self.writer(state).map(drop);
-        }
-        let writer = self.writer(state)?;
-        match failure.attempt {
-            Attempt::Open => Ok(()),
-            Attempt::Find => self.check_active_file(),
-            Attempt::Sync => self.sync_now().map(drop),
-            Attempt::Point => self.check_active_file().and_then(|()| writer.repeat_point(self)),
-            // Later appends have succeeded, so the log works.
-            Attempt::Append(..) if self.log_end_offset() > failure.end => Ok(()),
-            Attempt::Append(header, size) => {
-                let header = BatchHeader { base_offset: writer.end.offset, ..header };
-                let log_dir = self.log_dir();
-                writer.make_room(self, &header, size, log_dir.clock.latest_ms(), &self.config())?;
-                // The test writes zeros, because the file has zeros after its last batch anyway.
-                let end = u64::from(writer.end.position);
-                let written = gate::overwrite(&Permit::UNUSED, &writer.file, end..end + size as u64);
-                let written = written.map_err(|error| log_dir.write_error("append", error));
-                written.inspect_err(|error| self.note_not_written(failure.attempt, error))
-            }
-        }
     }
 
     /// Fails if the file of the active segment was removed. Waits for the disk.
@@ -187,20 +160,6 @@ impl Log {
         let cause =
             format!("{path} was removed, so a restart loses the records unless another replica has them");
         Unusable::Io(Arc::new(io::Error::new(io::ErrorKind::NotFound, cause)))
-    }
-
-    pub(crate) fn note_opened(&self) {
-        self.end_failure(|failure| matches!(failure.attempt, Attempt::Open));
-    }
-
-    /// Ends the failure that the removal of the active segment's file has caused. Call it when another file
-    /// has become the active segment.
-    pub(crate) fn forget_removed_file(&self) {
-        self.end_failure(|failure| matches!(failure.attempt, Attempt::Find));
-    }
-
-    pub(crate) fn note_not_opened(&self, error: &Unusable) {
-        self.note_failure(Attempt::Open, error, |_| LogHealth::NotOpened);
     }
 
     pub(crate) fn note_not_written(&self, attempt: Attempt, error: &Unusable) {
@@ -284,5 +243,52 @@ impl Log {
 
     fn path(&self) -> PathBuf {
         self.log_dir().path().join(self.directory())
+    }
+}
+
+impl Writing<'_, WriterState> {
+    /// Repeats the operation that failed, for [`Log::try_again`].
+    fn repeat(&mut self, is_replaceable: bool) -> Result<(), Unusable> {
+        let Some(failure) = self.log.failure.last.lock().clone() else { return Ok(()) };
+        if is_replaceable && self.log.check_active_file().is_err() {
+            self.reopen_unfinished();
+            return self.open().map(drop);
+        }
+        let log = self.log;
+        let mut open = self.open()?;
+        match failure.attempt {
+            Attempt::Open => Ok(()),
+            Attempt::Find => log.check_active_file(),
+            Attempt::Sync => log.sync_now().map(drop),
+            Attempt::Point => log.check_active_file().and_then(|()| open.repeat_point()),
+            // Later appends have succeeded, so the log works.
+            Attempt::Append(..) if log.log_end_offset() > failure.end => Ok(()),
+            Attempt::Append(header, size) => {
+                let header = BatchHeader { base_offset: open.writer.end.offset, ..header };
+                let log_dir = log.log_dir();
+                open.make_room(&header, size, log_dir.clock.latest_ms(), &log.config())?;
+                // The test writes zeros, because the file has zeros after its last batch anyway.
+                let end = u64::from(open.writer.end.position);
+                let written = gate::overwrite(&Permit::UNUSED, &open.writer.file, end..end + size as u64);
+                let written = written.map_err(|error| log_dir.write_error("append", error));
+                written.inspect_err(|error| log.note_not_written(failure.attempt, error))
+            }
+        }
+    }
+
+    /// Ends the failure that an attempt to open the log has caused.
+    pub(crate) fn note_opened(&self) {
+        self.log.end_failure(|failure| matches!(failure.attempt, Attempt::Open));
+    }
+
+    /// Ends the failure that the removal of the active segment's file has caused. Call it when another file
+    /// has become the active segment.
+    pub(crate) fn forget_removed_file(&self) {
+        self.log.end_failure(|failure| matches!(failure.attempt, Attempt::Find));
+    }
+
+    /// Remembers that the log cannot be opened.
+    pub(crate) fn note_not_opened(&self, error: &Unusable) {
+        self.log.note_failure(Attempt::Open, error, |_| LogHealth::NotOpened);
     }
 }

@@ -3,7 +3,8 @@
 //!
 //! A *closed* log has no open file and no memory map, and takes a few hundred bytes. An *open* log has a
 //! [`writer`], which is the state that appends change. The [`writer_queue`] gives the writer to one thread at
-//! a time. The modules [`mod@write`] and [`read`] use an open log, and [`recovery`] opens and closes it.
+//! a time, as a [`Writing`](writer_queue::Writing). That type has the methods that only this thread may call.
+//! The modules [`mod@write`] and [`read`] use an open log, and [`recovery`] opens and closes it.
 
 mod epochs;
 pub(super) mod expiry;
@@ -18,6 +19,7 @@ pub(super) mod tiering;
 pub(super) mod write;
 pub(super) mod writer;
 pub(super) mod writer_queue;
+mod writing;
 
 use std::collections::HashMap;
 use std::ops::Range;
@@ -69,7 +71,7 @@ pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
 /// thread reads the offsets one by one, so it may see values from before and after a change.
 #[derive(Debug)]
 pub struct Log {
-    /// The log directory that has the log's files. It changes only in [`Log::change_dir`].
+    /// The log directory that has the log's files. It changes only in `Writing::change_dir`.
     log_dir: ArcSwap<LogDir>,
     partition: TopicPartition,
     topic_id: TopicId,
@@ -116,7 +118,7 @@ pub struct Log {
     /// opened by its name.
     swapping: RwLock<()>,
     /// The number of readers that may hold records beyond the high watermark. A truncation must not overwrite
-    /// their bytes ([`Log::has_uncommitted_reads`]).
+    /// their bytes (`read/uncommitted.rs`).
     uncommitted_reads: AtomicU32,
     /// The file `ketcd-segments`. Lock order: `swapping`, the files of a segment's indexes, the lock of this
     /// list.
@@ -294,7 +296,7 @@ impl Log {
     ///
     /// With `ketcd.flush=ack`, this also waits for a sync, because only synced records count in such a topic.
     pub fn settled(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        let settled = self.submit(|log, state| log.writer(state).map(drop));
+        let settled = self.submit(|writing| writing.open().map(drop));
         if !self.config_ref().flush_ack {
             return settled;
         }
@@ -310,7 +312,7 @@ impl Log {
         if let WriterState::Open(writer) = &self.writes.queue.lock().state {
             return MaybeFuture::Ready(Ok(writer.producers.describe()));
         }
-        self.submit(|log, state| log.writer(state).map(|writer| writer.producers.describe()))
+        self.submit(|writing| writing.open().map(|open| open.writer.producers.describe()))
     }
 
     /// Writes an offset of this log to a checkpoint of its log directory.
@@ -352,45 +354,12 @@ impl Log {
         self.segments.load_full()
     }
 
-    /// Returns the segments to a caller that holds the writer of the open log. No other thread can close the
-    /// log meanwhile.
-    fn open_segments(&self) -> Arc<Vec<Arc<Segment>>> {
-        self.segments().expect("an open log has published its segments")
-    }
-
     pub(super) fn segments_ref(&self) -> arc_swap::Guard<Option<Arc<Vec<Arc<Segment>>>>> {
         self.segments.load()
     }
 
     pub(super) fn has_segment(&self, segment: &Arc<Segment>) -> bool {
         self.segments_ref().as_ref().is_some_and(|all| contains(all, segment))
-    }
-
-    /// Replaces the log's segments. Waits until no other thread uses the index files of the segments that
-    /// leave the log.
-    pub(super) fn set_segments(&self, segments: Option<Vec<Arc<Segment>>>) {
-        debug_assert!(
-            segments.as_deref().is_none_or(are_in_order),
-            "the segments of {} are out of order",
-            self.partition
-        );
-        let new = segments.map(Arc::new);
-        let old = self.segments.swap(new.clone()).unwrap_or_default();
-
-        let staying = new.as_ref().map(|all| all.as_slice()).unwrap_or_default();
-        for leaving in old.iter().filter(|segment| !contains(staying, segment)) {
-            leaving.indexes.give_up_files();
-        }
-        if new.is_none() {
-            self.list.close();
-        }
-        self.activate();
-    }
-
-    pub(super) fn push_segment(&self, segment: Arc<Segment>) {
-        let mut segments = self.open_segments().to_vec();
-        segments.push(segment);
-        self.set_segments(Some(segments));
     }
 
     /// Sets the listener that is called after every append, in order, before the append returns. The listener
@@ -423,32 +392,6 @@ impl Log {
         self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
     }
 
-    /// Records whether the log lacks its end or its directory, and calls the listener of [`Log::on_damage`].
-    /// Waits for the disk.
-    pub(super) fn report_damage(&self, error: &Unusable) {
-        if matches!(error, Unusable::EndMissing { .. }) {
-            let is_gone = matches!(self.log_dir().volume.list(&self.directory()), Ok(None));
-            self.lacks_directory.store(is_gone, Ordering::Release);
-            self.lacks_end.store(true, Ordering::Release);
-        }
-
-        if let Some(report) = self.damaged.get() {
-            report();
-        }
-    }
-
-    pub(super) fn publish_end(&self, end_offset: i64, size_bytes: usize, config: &TopicConfig) {
-        debug_assert!(end_offset >= self.log_end_offset().get(), "an append shortens {}", self.partition);
-        self.log_end.store(end_offset, Ordering::Release);
-        if config.flush_ack {
-            self.syncs.unsynced_bytes.fetch_add(size_bytes, Ordering::AcqRel);
-            return;
-        }
-        if let Some(listener) = self.appended.get() {
-            listener(offset(end_offset), size_bytes);
-        }
-    }
-
     /// Tells the listener of [`Log::on_append`] that `size_bytes` of appends, and all records before `end`,
     /// are now synced.
     pub(super) fn publish_synced(&self, end: Offset, size_bytes: usize) {
@@ -463,62 +406,6 @@ impl Log {
     /// refuses offsets that the evidence in `reason` does not cover (rule S14).
     pub fn permit(&self, reason: RemovalReason, offsets: Range<i64>) -> Result<Permit, Unusable> {
         self.log_dir().permit(&self.partition, reason, offsets)
-    }
-
-    /// Returns a permit to remove the files before `end`. Fails if the log start offset is below `end`.
-    pub(super) fn permit_before_start(&self, end: i64) -> Result<Permit, Unusable> {
-        self.permit(RemovalReason::BeforeStart { start: self.log_start_offset() }, 0..end)
-    }
-
-    pub(super) fn set_log_start(&self, _: &Permit, start_offset: i64) {
-        self.log_start.fetch_max(start_offset, Ordering::AcqRel);
-        self.high_watermark.fetch_max(start_offset, Ordering::AcqRel);
-        self.activate();
-    }
-
-    /// Sets the offsets after the log was opened or truncated.
-    pub(super) fn set_offsets(&self, start: i64, end: i64, recovery_point: i64) {
-        debug_assert!((0..=end).contains(&start), "the log begins at {start} and ends at {end}");
-        debug_assert!(recovery_point <= end, "the log is synced to {recovery_point}, but ends at {end}");
-
-        self.log_start.store(start, Ordering::Release);
-        self.log_end.store(end, Ordering::Release);
-        self.recovery_point.store(recovery_point, Ordering::Release);
-        let high_watermark = self.high_watermark.load(Ordering::Acquire);
-        self.high_watermark.store(high_watermark.max(start).min(end), Ordering::Release);
-        self.recovered.store(true, Ordering::Release);
-        self.activate();
-    }
-
-    /// Panics if an open log breaks one of the invariants of [`Log`]. The caller holds the writer, in
-    /// `state`.
-    ///
-    /// So the start, the end and the segments stand still. Other threads may raise the high watermark and the
-    /// recovery point meanwhile, but only up to the end, which breaks no comparison here.
-    fn assert_invariants(&self, state: &WriterState) {
-        // A log that is not open may be damaged or not recovered, and then has only the offsets of
-        // checkpoints.
-        let WriterState::Open(writer) = state else { return };
-        let partition = &self.partition;
-
-        // The last stable offset is in order whenever these offsets are. Computing it would forget ended
-        // transactions, and a debug build must behave like a release build.
-        let start = self.log_start.load(Ordering::Acquire);
-        let high_watermark = self.high_watermark.load(Ordering::Acquire);
-        let recovery_point = self.recovery_point.load(Ordering::Acquire);
-        let end = self.log_end.load(Ordering::Acquire);
-        assert!(
-            [0, start, high_watermark, end].is_sorted(),
-            "{partition} has the start {start}, the high watermark {high_watermark} and the end {end}"
-        );
-        assert!(recovery_point <= end, "{partition} is synced to {recovery_point}, but ends at {end}");
-
-        let segments = self.open_segments();
-        assert!(are_in_order(&segments), "the segments of {partition} are out of order");
-        assert!(
-            segments.last().is_some_and(|last| Arc::ptr_eq(last, &writer.segment)),
-            "the writer of {partition} does not append to the last segment"
-        );
     }
 
     /// Returns the log directory for a read, and marks the log as recently used. Fails while the directory is
@@ -559,31 +446,13 @@ impl Log {
         now.saturating_sub(self.log_dir().options.producer_id_expiration_ms.load(Ordering::Relaxed))
     }
 
-    /// Returns the log directory that has the log's files. It changes only in [`Log::change_dir`], whose
-    /// caller holds the log's writer.
+    /// Returns the log directory that has the log's files. It changes only in `Writing::change_dir`.
     pub(super) fn log_dir(&self) -> arc_swap::Guard<Arc<LogDir>> {
         self.log_dir.load()
     }
 
     pub(super) fn is_in(&self, log_dir: &Arc<LogDir>) -> bool {
         Arc::ptr_eq(&self.log_dir.load(), log_dir)
-    }
-
-    /// Calls `rename`, which moves the log's files to the log directory `to`, and then makes `to` the log's
-    /// directory. The caller holds the log's writer.
-    pub(super) fn change_dir(
-        &self,
-        to: &Arc<LogDir>,
-        rename: impl FnOnce() -> Result<(), Unusable>,
-    ) -> Result<(), Unusable> {
-        // The first lock keeps other threads from syncing the old files instead of the new files. The second
-        // lock keeps them from opening a file while its name changes.
-        let _no_sync = self.syncs.running.lock();
-        let _alone = self.swapping.write();
-        rename()?;
-        self.log_dir.swap(Arc::clone(to)).logs.fetch_sub(1, Ordering::Relaxed);
-        to.logs.fetch_add(1, Ordering::Relaxed);
-        Ok(())
     }
 
     /// Keeps other threads from renaming the files of the segments until the guard is dropped.
@@ -646,10 +515,11 @@ mod tests {
         append_ok(&log, batch(NOW, &[b"value"]));
         fixture.storage.settle();
 
-        let noticed = log.submit(|log, state| {
+        let noticed = log.submit(|writing| {
+            let log = writing.log;
             Ok::<_, Unusable>([&log.log_start, &log.high_watermark, &log.recovery_point].map(|field| {
                 let right = field.swap(2, Ordering::AcqRel);
-                let checked = catch_unwind(AssertUnwindSafe(|| log.assert_invariants(state)));
+                let checked = catch_unwind(AssertUnwindSafe(|| writing.assert_invariants()));
                 field.store(right, Ordering::Release);
                 checked.is_err()
             }))

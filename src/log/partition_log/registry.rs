@@ -14,6 +14,7 @@ use uuid::Uuid;
 
 use super::Log;
 use crate::log_dir::LogDir;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 
 /// The logs that are in use, in all log directories. Its locks are never held during a call to a disk.
 #[derive(Debug, Default)]
@@ -137,13 +138,16 @@ impl Log {
         // again, the next round of housekeeping gets it from the registry.
         has_work() && !self.usage.is_active.swap(true, Ordering::AcqRel)
     }
+}
 
+impl Writing<'_, WriterState> {
     /// Registers that the log has open files, and closes the files of other logs if too many are open.
-    pub(super) fn note_files_opened(self: &Arc<Self>) {
-        let log_dir = self.log_dir();
-        let mut all = self.usage.registry.open.lock();
+    pub(super) fn note_files_opened(&self) {
+        let log = self.log;
+        let log_dir = log.log_dir();
+        let mut all = log.usage.registry.open.lock();
         let open = all.entry(log_dir.directory_id).or_default();
-        open.insert(self);
+        open.insert(log);
         let surplus = open.take_surplus(log_dir.options.open_logs_max);
         drop(all);
         for log in surplus {
@@ -152,9 +156,11 @@ impl Log {
         }
     }
 
+    /// Registers that the log has no open files any more.
     pub(crate) fn note_files_closed(&self) {
-        if let Some(open) = self.usage.registry.open.lock().get_mut(&self.directory_id()) {
-            open.logs.remove(&self.usage.open_number.load(Ordering::Relaxed));
+        let log = self.log;
+        if let Some(open) = log.usage.registry.open.lock().get_mut(&log.directory_id()) {
+            open.logs.remove(&log.usage.open_number.load(Ordering::Relaxed));
         }
     }
 }

@@ -103,7 +103,10 @@ impl Log {
 
     /// Seals the active segment, unless it is empty.
     pub fn roll(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, |log, state| log.writer(state)?.roll(log, &log.config()))
+        self.submit_as(Work::Rewrite, |writing| {
+            let log = writing.log;
+            writing.open()?.roll(&log.config())
+        })
     }
 
     /// Returns the state of the producers after the batches before `end`, as the contents of a snapshot. If
@@ -183,13 +186,14 @@ impl Log {
             return MaybeFuture::Ready(Ok(()));
         };
         producers.forget_transactions();
-        self.submit_as(Work::Rewrite, move |log, state| {
-            let writer = log.writer(state)?;
+        self.submit_as(Work::Rewrite, move |writing| {
+            let log = writing.log;
+            let mut open = writing.open()?;
             if (log.log_start_offset(), log.log_end_offset()) != (at, at) {
                 return Ok(());
             }
-            writer.producers = producers;
-            writer.write_point(log).map_err(|error| log.log_dir().write_error("producer snapshot", error))
+            open.writer.producers = producers;
+            open.write_point().map_err(|error| log.log_dir().write_error("producer snapshot", error))
         })
     }
 }

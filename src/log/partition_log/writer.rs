@@ -18,7 +18,7 @@ use smallvec::SmallVec;
 use super::Log;
 use super::failing::Attempt;
 use super::write::validate::ValidatedBatch;
-use super::writer_queue::Closed;
+use super::writer_queue::{Closed, Writing};
 use crate::append_options::AppendOptions;
 use crate::background::io_threads::SingleJob;
 use crate::error::{AppendError, Unusable};
@@ -94,51 +94,12 @@ pub struct AppendInfo {
 pub(crate) enum AppendAttempt {
     Done(Result<AppendInfo, AppendError>),
     /// Nothing was written, because the segment must first be extended or rolled, or a new leader epoch must
-    /// be noted. [`Writer::make_room`] does that.
+    /// be noted. [`Writing::make_room`] does that.
     NoRoom,
 }
 
 impl Writer {
-    /// Appends a validated batch if the active segment has room for it. Does not wait for a disk.
-    pub fn append(
-        &mut self,
-        log: &Arc<Log>,
-        batch: &mut ValidatedBatch,
-        epoch: LeaderEpoch,
-        options: AppendOptions,
-        now: Millis,
-        config: &TopicConfig,
-    ) -> AppendAttempt {
-        if let Some(latest) = log.latest_epoch().filter(|latest| epoch < *latest) {
-            return AppendAttempt::Done(Err(AppendError::StaleLeaderEpoch { latest, got: epoch }));
-        }
-        match self.producers.admit(&batch.header, batch.body(), epoch, options) {
-            Ok(None) => {}
-            Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored, config))),
-            Err(error) => return AppendAttempt::Done(Err(error)),
-        }
-
-        let size = batch.batch.len();
-        batch.header.base_offset = self.end.offset;
-        batch.header.partition_leader_epoch = epoch.get();
-        if !self.has_room(&batch.header, size, now, config) {
-            return AppendAttempt::NoRoom;
-        }
-
-        let head = batch.header.to_bytes();
-        AppendAttempt::Done(self.write(log, &batch.header, &head, batch.body(), config).map(|()| {
-            AppendInfo {
-                first_offset: offset(batch.header.base_offset),
-                last_offset: offset(batch.header.last_offset()),
-                log_append_time_ms: batch.log_append_time,
-                log_start_offset: log.log_start_offset(),
-                size_bytes: size,
-                duplicate: false,
-            }
-        }))
-    }
-
-    /// Whether a batch can be written without [`Writer::make_room`]: it fits into the active segment and its
+    /// Whether a batch can be written without [`Writing::make_room`]: it fits into the active segment and its
     /// file, and its leader epoch is noted already. `header` must have the final base offset.
     pub fn has_room(&self, header: &BatchHeader, size: usize, now: Millis, config: &TopicConfig) -> bool {
         let needed = self.end.position as usize + size;
@@ -151,106 +112,10 @@ impl Writer {
         self.noted.epoch == Some(header.partition_leader_epoch)
     }
 
-    /// Notes a new leader epoch, or the first gap in a segment's offsets, before the batch is written.
-    ///
-    /// No checksum covers a batch's epoch and offset. If the broker is killed, the last batch has no
-    /// successor to confirm them, so recovery relies on this note (rule S8).
-    fn explain(&mut self, log: &Log, header: &BatchHeader) {
-        let mut notes = Notes { epoch: Some(header.partition_leader_epoch), ..self.noted };
-        if header.base_offset > self.end.offset {
-            notes.segment_with_gaps = Some(self.end.base_offset);
-        }
-        if std::mem::replace(&mut self.noted, notes) != notes {
-            log.append_notes(Notes { clean_copy: log.clean_copy(), ..notes });
-        }
-    }
-
     /// Whether a write would probably wait for the disk. That is the case while an extension locks the file,
     /// while Linux delays writes, and while other calls to this disk have been waiting for some time.
     pub fn may_wait(&self, log: &Log) -> bool {
         self.segment.is_extending() || log.are_writes_delayed() || log.log_dir().responsiveness.is_slow()
-    }
-
-    /// Writes a batch whose header has its final offsets, and makes it visible to readers.
-    pub fn write(
-        &mut self,
-        log: &Arc<Log>,
-        header: &BatchHeader,
-        head: &[u8],
-        body: &[u8],
-        config: &TopicConfig,
-    ) -> Result<(), AppendError> {
-        let position = u64::from(self.end.position);
-        let size = head.len() + body.len();
-        let written = if size <= COPY_BYTES_MAX {
-            let mut whole = SmallVec::<u8, COPY_BYTES_MAX>::new();
-            whole.extend_from_slice_copy(head);
-            whole.extend_from_slice_copy(body);
-            self.file.append_at(&whole, STORED_LAST.start, position)
-        } else {
-            self.write_large(log, head, body, position)
-        };
-
-        if let Err(error) = written {
-            let error = log.log_dir().write_error("append", error);
-            if !matches!(error, Unusable::Offline { .. }) {
-                // The partly written batch is zeroed, so that recovery cannot find its remains behind later
-                // batches. The written bytes already have their disk space, so the zeros need no more
-                // (rule S1).
-                let _ = gate::overwrite(&Permit::UNUSED, &self.file, position..position + size as u64);
-            }
-            log.note_not_written(Attempt::Append(*header, size), &error);
-            return Err(error.into());
-        }
-
-        let marker = if header.is_control() { EndMarker::read(header, body) } else { None };
-        self.record(log, header, marker, config);
-        Ok(())
-    }
-
-    fn write_large(&self, log: &Log, head: &[u8], body: &[u8], position: u64) -> std::io::Result<()> {
-        let log_dir = log.log_dir();
-        let start = log_dir.clock.elapsed();
-        self.file.write_both_at(head, body, position)?;
-        let end = log_dir.clock.elapsed();
-        if end.saturating_sub(start) > QUICK_WRITE_MAX {
-            log.note_delayed_writes();
-        }
-        Ok(())
-    }
-
-    /// Updates the log's state after a batch was written at the writer's position.
-    fn record(
-        &mut self,
-        log: &Arc<Log>,
-        header: &BatchHeader,
-        marker: Option<EndMarker>,
-        config: &TopicConfig,
-    ) {
-        let epoch = LeaderEpoch(header.partition_leader_epoch);
-        if log.latest_epoch().is_none_or(|latest| epoch > latest) {
-            log.assign_epoch(epoch, header.base_offset);
-        }
-
-        if header.has_producer_id()
-            && let Some(change) = self.producers.record(header, marker, log.log_dir().clock.latest_ms())
-            && let Some(aborted) = log.change_transactions(change)
-        {
-            self.segment.add_aborted(aborted);
-        }
-
-        let entries = self.end.add(header, config.index_interval_bytes);
-        let has_block = entries.is_some_and(|(entry, time)| self.segment.indexes.add(entry, time));
-        self.segment.set_largest_timestamp(self.end.largest.0);
-
-        let size = header.size_bytes();
-        log.size_bytes.fetch_add(size as u64, Ordering::Relaxed);
-        self.segment.publish(self.end.offset, self.end.position);
-        log.publish_end(self.end.offset, size, config);
-
-        if has_block || self.is_point_due() {
-            self.store_in_background(log);
-        }
     }
 
     /// Whether this batch must begin a new segment, by the rules of Kafka's `LogSegment.shouldRoll`.
@@ -293,103 +158,6 @@ impl Writer {
         is_nearly_full || self.is_old(now, now, &config)
     }
 
-    /// Prepares the log for a batch. Rolls or extends the active segment if the batch does not fit, and notes
-    /// a new leader epoch or a gap in the offsets. Waits for the disk if any of that is needed.
-    pub fn make_room(
-        &mut self,
-        log: &Arc<Log>,
-        header: &BatchHeader,
-        size: usize,
-        now: Millis,
-        config: &TopicConfig,
-    ) -> Result<(), Unusable> {
-        self.roll_or_extend(log, header, size, now, config)
-            .inspect_err(|error| log.note_not_written(Attempt::Append(*header, size), error))?;
-        self.explain(log, header);
-        Ok(())
-    }
-
-    fn roll_or_extend(
-        &mut self,
-        log: &Arc<Log>,
-        header: &BatchHeader,
-        size: usize,
-        now: Millis,
-        config: &TopicConfig,
-    ) -> Result<(), Unusable> {
-        if self.should_roll(header, size, now, config) {
-            log.log_dir().check_space(0)?;
-            self.roll(log, config)?;
-        }
-
-        let position = self.end.position;
-        let need = u32::try_from(size).unwrap_or(u32::MAX);
-        if position.saturating_add(need) > self.segment.file_bytes() {
-            let free = log.log_dir().check_space(u64::from(need))?;
-            // Extend the file by more than needed only if that leaves the disk's reserve free.
-            let ahead = if config.preallocate { config.segment_bytes } else { step(position) };
-            let least = position.saturating_add(need);
-            let spacious = free >= u64::from(need) + u64::from(ahead);
-            let capacity = if spacious { config.segment_bytes.max(least) } else { least };
-            let need = if config.preallocate && spacious { capacity - position } else { need };
-
-            let reserves = config.preallocate || free < SHORT_OF_SPACE_BYTES;
-            self.segment
-                .extend(position, need, capacity, reserves)
-                .map_err(|error| log.log_dir().write_error("extension of a segment", error))?;
-        }
-        Ok(())
-    }
-
-    /// Seals the active segment and begins a new segment at the log's end. Does nothing if the active segment
-    /// is empty. A roll may use the reserve of a full disk, because retention rolls segments to free space.
-    pub fn roll(&mut self, log: &Arc<Log>, config: &TopicConfig) -> Result<(), Unusable> {
-        if self.end.position == 0 {
-            return Ok(());
-        }
-
-        let error = |error| log.log_dir().write_error("roll", error);
-        let base = self.end.offset;
-        let path = SegmentFile::Log.path(&log.directory(), base);
-        let file = Arc::new(log.log_dir().volume.create_file(&path).map_err(error)?);
-        let next = Arc::new(Segment::active(Arc::clone(&file), Scan::of_empty(base), 0));
-        if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
-            // If the removal fails, recovery finds an empty segment, which does no harm.
-            let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
-            return Err(error(full));
-        }
-
-        // ORDER: the new file exists before the old file gets its final size, so that an interrupted roll
-        // leaves an empty last segment.
-        if let Err(failed) = self.finish_segment(log) {
-            self.segment.unseal();
-            let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
-            return Err(error(failed));
-        }
-
-        self.segment.indexes.finish();
-        self.segment = next;
-        self.file = file;
-        self.end = SegmentEnd::of_empty(base);
-        self.created_ms = log.log_dir().clock.latest_ms();
-        self.jitter_ms = jitter_ms(config);
-        self.next_point = log.log_dir().options.point_interval_bytes;
-        log.note_names_changed();
-        log.push_segment(Arc::clone(&self.segment));
-        log.sync_soon();
-        Ok(())
-    }
-
-    /// Gives the active segment's file its final size, and writes a point at its end, so that recovery need
-    /// not read the segment.
-    pub fn finish_segment(&mut self, log: &Log) -> std::io::Result<()> {
-        if let Some(entry) = self.end.next_time_entry() {
-            self.segment.indexes.times.write().push(entry);
-        }
-        self.segment.seal(self.end.position)?;
-        self.write_point(log)
-    }
-
     /// Remembers that the log's files are now as a clean close would leave them.
     pub fn note_unchanged(&mut self) {
         self.when_closed = Some(self.contents());
@@ -409,9 +177,237 @@ impl Writer {
         }
     }
 
-    /// Returns the state that the log keeps if its files are closed now, after [`Log::finish_files`].
+    /// Returns the state that the log keeps if its files are closed now, after [`Writing::finish_files`].
     pub fn closed(&self) -> Closed {
         Closed::Clean { active_base: self.segment.base_offset(), active_position: self.end.position }
+    }
+}
+
+impl Writing<'_> {
+    /// Appends a validated batch if the active segment has room for it. Does not wait for a disk.
+    pub fn append(
+        &mut self,
+        batch: &mut ValidatedBatch,
+        epoch: LeaderEpoch,
+        options: AppendOptions,
+        now: Millis,
+        config: &TopicConfig,
+    ) -> AppendAttempt {
+        let log = self.log;
+        if let Some(latest) = log.latest_epoch().filter(|latest| epoch < *latest) {
+            return AppendAttempt::Done(Err(AppendError::StaleLeaderEpoch { latest, got: epoch }));
+        }
+        match self.writer.producers.admit(&batch.header, batch.body(), epoch, options) {
+            Ok(None) => {}
+            Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored, config))),
+            Err(error) => return AppendAttempt::Done(Err(error)),
+        }
+
+        let size = batch.batch.len();
+        batch.header.base_offset = self.writer.end.offset;
+        batch.header.partition_leader_epoch = epoch.get();
+        if !self.writer.has_room(&batch.header, size, now, config) {
+            return AppendAttempt::NoRoom;
+        }
+
+        let head = batch.header.to_bytes();
+        AppendAttempt::Done(self.write(&batch.header, &head, batch.body(), config).map(|()| AppendInfo {
+            first_offset: offset(batch.header.base_offset),
+            last_offset: offset(batch.header.last_offset()),
+            log_append_time_ms: batch.log_append_time,
+            log_start_offset: log.log_start_offset(),
+            size_bytes: size,
+            duplicate: false,
+        }))
+    }
+
+    /// Notes a new leader epoch, or the first gap in a segment's offsets, before the batch is written.
+    ///
+    /// No checksum covers a batch's epoch and offset. If the broker is killed, the last batch has no
+    /// successor to confirm them, so recovery relies on this note (rule S8).
+    fn explain(&mut self, header: &BatchHeader) {
+        let mut notes = Notes { epoch: Some(header.partition_leader_epoch), ..self.writer.noted };
+        if header.base_offset > self.writer.end.offset {
+            notes.segment_with_gaps = Some(self.writer.end.base_offset);
+        }
+        if std::mem::replace(&mut self.writer.noted, notes) != notes {
+            self.append_notes(Notes { clean_copy: self.log.clean_copy(), ..notes });
+        }
+    }
+
+    /// Writes a batch whose header has its final offsets, and makes it visible to readers.
+    pub fn write(
+        &mut self,
+        header: &BatchHeader,
+        head: &[u8],
+        body: &[u8],
+        config: &TopicConfig,
+    ) -> Result<(), AppendError> {
+        let position = u64::from(self.writer.end.position);
+        let size = head.len() + body.len();
+        let written = if size <= COPY_BYTES_MAX {
+            let mut whole = SmallVec::<u8, COPY_BYTES_MAX>::new();
+            whole.extend_from_slice_copy(head);
+            whole.extend_from_slice_copy(body);
+            self.writer.file.append_at(&whole, STORED_LAST.start, position)
+        } else {
+            self.write_large(head, body, position)
+        };
+
+        if let Err(error) = written {
+            let error = self.log.log_dir().write_error("append", error);
+            if !matches!(error, Unusable::Offline { .. }) {
+                // The partly written batch is zeroed, so that recovery cannot find its remains behind later
+                // batches. The written bytes already have their disk space, so the zeros need no more
+                // (rule S1).
+                let _ = gate::overwrite(&Permit::UNUSED, &self.writer.file, position..position + size as u64);
+            }
+            self.log.note_not_written(Attempt::Append(*header, size), &error);
+            return Err(error.into());
+        }
+
+        let marker = if header.is_control() { EndMarker::read(header, body) } else { None };
+        self.record(header, marker, config);
+        Ok(())
+    }
+
+    fn write_large(&self, head: &[u8], body: &[u8], position: u64) -> std::io::Result<()> {
+        let log_dir = self.log.log_dir();
+        let start = log_dir.clock.elapsed();
+        self.writer.file.write_both_at(head, body, position)?;
+        let end = log_dir.clock.elapsed();
+        if end.saturating_sub(start) > QUICK_WRITE_MAX {
+            self.log.note_delayed_writes();
+        }
+        Ok(())
+    }
+
+    /// Updates the log's state after a batch was written at the writer's position.
+    fn record(&mut self, header: &BatchHeader, marker: Option<EndMarker>, config: &TopicConfig) {
+        let log = self.log;
+        let epoch = LeaderEpoch(header.partition_leader_epoch);
+        if log.latest_epoch().is_none_or(|latest| epoch > latest) {
+            log.assign_epoch(epoch, header.base_offset);
+        }
+
+        if header.has_producer_id()
+            && let Some(change) =
+                self.writer.producers.record(header, marker, log.log_dir().clock.latest_ms())
+            && let Some(aborted) = self.change_transactions(change)
+        {
+            self.writer.segment.add_aborted(aborted);
+        }
+
+        let entries = self.writer.end.add(header, config.index_interval_bytes);
+        let has_block = entries.is_some_and(|(entry, time)| self.writer.segment.indexes.add(entry, time));
+        self.writer.segment.set_largest_timestamp(self.writer.end.largest.0);
+
+        let size = header.size_bytes();
+        log.size_bytes.fetch_add(size as u64, Ordering::Relaxed);
+        self.writer.segment.publish(self.writer.end.offset, self.writer.end.position);
+        self.publish_end(self.writer.end.offset, size, config);
+
+        if has_block || self.writer.is_point_due() {
+            self.store_in_background();
+        }
+    }
+
+    /// Prepares the log for a batch. Rolls or extends the active segment if the batch does not fit, and notes
+    /// a new leader epoch or a gap in the offsets. Waits for the disk if any of that is needed.
+    pub fn make_room(
+        &mut self,
+        header: &BatchHeader,
+        size: usize,
+        now: Millis,
+        config: &TopicConfig,
+    ) -> Result<(), Unusable> {
+        self.roll_or_extend(header, size, now, config)
+            .inspect_err(|error| self.log.note_not_written(Attempt::Append(*header, size), error))?;
+        self.explain(header);
+        Ok(())
+    }
+
+    fn roll_or_extend(
+        &mut self,
+        header: &BatchHeader,
+        size: usize,
+        now: Millis,
+        config: &TopicConfig,
+    ) -> Result<(), Unusable> {
+        let log = self.log;
+        if self.writer.should_roll(header, size, now, config) {
+            log.log_dir().check_space(0)?;
+            self.roll(config)?;
+        }
+
+        let position = self.writer.end.position;
+        let need = u32::try_from(size).unwrap_or(u32::MAX);
+        if position.saturating_add(need) > self.writer.segment.file_bytes() {
+            let free = log.log_dir().check_space(u64::from(need))?;
+            // Extend the file by more than needed only if that leaves the disk's reserve free.
+            let ahead = if config.preallocate { config.segment_bytes } else { step(position) };
+            let least = position.saturating_add(need);
+            let spacious = free >= u64::from(need) + u64::from(ahead);
+            let capacity = if spacious { config.segment_bytes.max(least) } else { least };
+            let need = if config.preallocate && spacious { capacity - position } else { need };
+
+            let reserves = config.preallocate || free < SHORT_OF_SPACE_BYTES;
+            self.writer
+                .segment
+                .extend(position, need, capacity, reserves)
+                .map_err(|error| log.log_dir().write_error("extension of a segment", error))?;
+        }
+        Ok(())
+    }
+
+    /// Seals the active segment and begins a new segment at the log's end. Does nothing if the active segment
+    /// is empty. A roll may use the reserve of a full disk, because retention rolls segments to free space.
+    pub fn roll(&mut self, config: &TopicConfig) -> Result<(), Unusable> {
+        let log = self.log;
+        if self.writer.end.position == 0 {
+            return Ok(());
+        }
+
+        let error = |error| log.log_dir().write_error("roll", error);
+        let base = self.writer.end.offset;
+        let path = SegmentFile::Log.path(&log.directory(), base);
+        let file = Arc::new(log.log_dir().volume.create_file(&path).map_err(error)?);
+        let next = Arc::new(Segment::active(Arc::clone(&file), Scan::of_empty(base), 0));
+        if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
+            // If the removal fails, recovery finds an empty segment, which does no harm.
+            let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
+            return Err(error(full));
+        }
+
+        // ORDER: the new file exists before the old file gets its final size, so that an interrupted roll
+        // leaves an empty last segment.
+        if let Err(failed) = self.finish_segment() {
+            self.writer.segment.unseal();
+            let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
+            return Err(error(failed));
+        }
+
+        self.writer.segment.indexes.finish();
+        self.writer.segment = next;
+        self.writer.file = file;
+        self.writer.end = SegmentEnd::of_empty(base);
+        self.writer.created_ms = log.log_dir().clock.latest_ms();
+        self.writer.jitter_ms = jitter_ms(config);
+        self.writer.next_point = log.log_dir().options.point_interval_bytes;
+        log.note_names_changed();
+        self.push_segment(Arc::clone(&self.writer.segment));
+        log.sync_soon();
+        Ok(())
+    }
+
+    /// Gives the active segment's file its final size, and writes a point at its end, so that recovery need
+    /// not read the segment.
+    pub fn finish_segment(&mut self) -> std::io::Result<()> {
+        if let Some(entry) = self.writer.end.next_time_entry() {
+            self.writer.segment.indexes.times.write().push(entry);
+        }
+        self.writer.segment.seal(self.writer.end.position)?;
+        self.write_point()
     }
 }
 

@@ -30,7 +30,6 @@ use ketcd_base::{debug, error, warn};
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Log;
-use super::recovery::open;
 use super::writer::{QUICK_WRITE_MAX, Writer};
 use crate::background::io_threads::Work;
 use crate::background::stop_signal::Stop;
@@ -39,8 +38,31 @@ use crate::error::{ReadError, Unusable};
 /// How often a blocked thread checks whether it should give up.
 const POLL_INTERVAL: Duration = Duration::from_millis(20);
 
+/// The right to change a log. Only this module creates it, for the one thread that has taken the log's
+/// writer out of the queue. So its methods are the operations that must not run concurrently.
+///
+/// The parameter `W` says what is known about the log:
+///
+/// - A job gets a `Writing<WriterState>`, because its log may be closed or damaged. That type opens, recovers
+///   and closes the log.
+/// - [`Writing::open`] returns a `Writing<Writer>`, which also proves that the log is open. That type
+///   appends, rolls and cuts segments.
+/// - The methods for any `W` are the steps that both need, such as replacing the list of segments.
+pub(crate) struct Writing<'a, W = Writer> {
+    pub log: &'a Arc<Log>,
+    pub writer: &'a mut W,
+    /// Keeps other modules from creating a value.
+    _from_queue: (),
+}
+
+impl<'a, W> Writing<'a, W> {
+    const fn new(log: &'a Arc<Log>, writer: &'a mut W) -> Self {
+        Self { log, writer, _from_queue: () }
+    }
+}
+
 /// Work on a log that may wait for a disk.
-type Job = Box<dyn FnOnce(&Arc<Log>, &mut WriterState) + Send + 'static>;
+type Job = Box<dyn FnOnce(&mut Writing<'_, WriterState>) + Send + 'static>;
 
 /// A job, and the kind of storage thread that should run it.
 struct QueuedJob {
@@ -50,10 +72,10 @@ struct QueuedJob {
 
 /// Returns a job that runs `work`, and the future of its result.
 fn job_with_result<T: Send + 'static, E: From<Unusable> + Send + 'static>(
-    work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
+    work: impl FnOnce(&mut Writing<'_, WriterState>) -> Result<T, E> + Send + 'static,
 ) -> (Job, MaybeFuture<Result<T, E>>) {
     let (sender, result) = MaybeFuture::promise(|| Err(Unusable::Closed.into()));
-    let job: Job = Box::new(move |log, state| drop(sender.send(work(log, state))));
+    let job: Job = Box::new(move |writing| drop(sender.send(work(writing))));
     (job, result)
 }
 
@@ -111,7 +133,7 @@ pub(crate) trait PendingSwitch: std::fmt::Debug + Send {
     /// directory if the new directory has failed.
     ///
     /// After an error, the call may be repeated. If it is not, the broker's next start completes the steps.
-    fn finish_switch(&self, log: &Arc<Log>) -> Result<Closed, Unusable>;
+    fn finish_switch(&self, writing: &Writing<'_, WriterState>) -> Result<Closed, Unusable>;
 
     /// Removes the copy in the new directory, because the log is being deleted.
     fn discard(&self);
@@ -139,7 +161,7 @@ pub(crate) enum Closed {
 /// Holds the writer of a log on a thread that serves connections. Jobs that are queued meanwhile run after
 /// the guard is dropped.
 pub(crate) struct WriterGuard<'a> {
-    log: &'a Arc<Log>,
+    pub log: &'a Arc<Log>,
     state: WriterState,
     /// Other threads that serve connections wait briefly for this lock, because that is cheaper than handing
     /// their appends to a storage thread.
@@ -147,16 +169,17 @@ pub(crate) struct WriterGuard<'a> {
 }
 
 impl WriterGuard<'_> {
-    pub fn with<T>(&mut self, work: impl FnOnce(&mut Writer) -> T) -> Option<T> {
+    /// Runs `work` with the right to write. Returns `None` if the log is not open.
+    pub fn with<T>(&mut self, work: impl FnOnce(&mut Writing<'_>) -> T) -> Option<T> {
         let WriterState::Open(writer) = &mut self.state else { return None };
-        Some(work(writer))
+        Some(work(&mut Writing::new(self.log, writer.as_mut())))
     }
 
     /// Releases the writer and leaves `work`, the rest of the operation, to a storage thread. `work` runs
     /// before all jobs that were queued while this guard was held.
     pub fn continue_with<T: Send + 'static, E: From<Unusable> + Send + 'static>(
         self,
-        work: impl FnOnce(&Arc<Log>, &mut WriterState) -> Result<T, E> + Send + 'static,
+        work: impl FnOnce(&mut Writing<'_, WriterState>) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
         let (job, result) = job_with_result(work);
         self.log.writes.queue.lock().waiting.push_front(QueuedJob { kind: Work::Append, job });
@@ -238,7 +261,7 @@ impl Log {
     /// the caller drops the result.
     pub(crate) fn submit<T: Send + 'static, E: From<Unusable> + Send + 'static>(
         self: &Arc<Self>,
-        work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
+        work: impl FnOnce(&mut Writing<'_, WriterState>) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
         self.submit_as(Work::Append, work)
     }
@@ -248,7 +271,7 @@ impl Log {
     pub(super) fn submit_as<T: Send + 'static, E: From<Unusable> + Send + 'static>(
         self: &Arc<Self>,
         kind: Work,
-        work: impl FnOnce(&Arc<Self>, &mut WriterState) -> Result<T, E> + Send + 'static,
+        work: impl FnOnce(&mut Writing<'_, WriterState>) -> Result<T, E> + Send + 'static,
     ) -> MaybeFuture<Result<T, E>> {
         let (job, result) = job_with_result(work);
         self.push(kind, job);
@@ -263,12 +286,12 @@ impl Log {
     pub(crate) fn run_and_wait<T: Send + 'static>(
         self: &Arc<Self>,
         kind: Work,
-        work: impl FnOnce(&Arc<Self>, &mut WriterState) -> T + Send + 'static,
+        work: impl FnOnce(&mut Writing<'_, WriterState>) -> T + Send + 'static,
         stop: &Stop,
     ) -> Option<T> {
         let (sender, receiver) = mpsc::sync_channel(1);
         // The send fails if the caller has given up.
-        self.enqueue(kind, move |log, state| drop(sender.send(work(log, state))));
+        self.enqueue(kind, move |writing| drop(sender.send(work(writing))));
 
         loop {
             match receiver.recv_timeout(POLL_INTERVAL) {
@@ -282,7 +305,7 @@ impl Log {
     /// Opens the log's files if they are closed, and blocks the calling thread meanwhile. Returns `None` if
     /// `stop` is set before the result arrives.
     pub(crate) fn open_and_wait(self: &Arc<Self>, stop: &Stop) -> Option<Result<(), Unusable>> {
-        self.run_and_wait(Work::Append, |log, state| log.writer(state).map(drop), stop)
+        self.run_and_wait(Work::Append, |writing| writing.open().map(drop), stop)
     }
 
     /// Queues a `job` that has no result, to run after all earlier jobs of the log on a storage thread for
@@ -290,7 +313,7 @@ impl Log {
     pub(crate) fn enqueue(
         self: &Arc<Self>,
         kind: Work,
-        job: impl FnOnce(&Arc<Self>, &mut WriterState) + Send + 'static,
+        job: impl FnOnce(&mut Writing<'_, WriterState>) + Send + 'static,
     ) {
         self.push(kind, Box::new(job));
     }
@@ -365,73 +388,18 @@ impl Log {
             }
             drop(queue);
 
+            let mut writing = Writing::new(&self, &mut state);
             let outcome = catch_unwind(AssertUnwindSafe(|| {
-                job(&self, &mut state);
+                job(&mut writing);
                 if cfg!(debug_assertions) {
-                    self.assert_invariants(&state);
+                    writing.assert_invariants();
                 }
             }));
             if outcome.is_err() {
                 error!(partition = %self.partition(), "a job on the log panicked; the log is recovered");
-                self.reopen_unfinished(&mut state);
+                writing.reopen_unfinished();
             }
         }
-    }
-
-    /// Returns the writer. Opens the log's files first if they are closed. Waits for the disk.
-    pub(crate) fn writer<'a>(
-        self: &Arc<Self>,
-        state: &'a mut WriterState,
-    ) -> Result<&'a mut Writer, Unusable> {
-        self.log_dir().check()?;
-
-        if let WriterState::Moved(switch) = state
-            && !self.log_dir().stopped.load(Ordering::Acquire)
-        {
-            let closed = switch.finish_switch(self).inspect_err(|error| {
-                warn!(partition = %self.partition(), %error, "the move of a log is not complete yet");
-                self.note_not_opened(error);
-            })?;
-            *state = WriterState::Closed(closed);
-        }
-
-        if let WriterState::Closed(closed) = state {
-            if self.log_dir().stopped.load(Ordering::Acquire) {
-                return Err(Unusable::Closed);
-            }
-            match open::open(self, closed, false) {
-                Ok(writer) => self.opened(state, writer),
-                Err(error) if error.is_damage() => {
-                    self.keep_closed_as_damaged(state, &error);
-                    return Err(error);
-                }
-                Err(error) => {
-                    self.note_not_opened(&error);
-                    return Err(error);
-                }
-            }
-        }
-
-        match state {
-            WriterState::Open(writer) => Ok(writer),
-            WriterState::Damaged(error) | WriterState::Gone(error) => Err(Unusable::clone(error)),
-            _ => Err(Unusable::Closed),
-        }
-    }
-
-    /// Keeps the log closed, because another attempt to open it would find the same damage.
-    fn keep_closed_as_damaged(self: &Arc<Self>, state: &mut WriterState, error: &Unusable) {
-        self.note_opened();
-        error!(partition = %self.partition(), %error, "log is not served");
-        *state = WriterState::Damaged(Box::new(error.clone()));
-        self.report_damage(error);
-    }
-
-    pub(crate) fn opened(self: &Arc<Self>, state: &mut WriterState, writer: Writer) {
-        self.note_opened();
-        self.lacks_end.store(false, Ordering::Release);
-        *state = WriterState::Open(Box::new(writer));
-        self.note_files_opened();
     }
 
     /// Runs `work` on a storage thread for this `kind` of work, after opening the log's files if they are
@@ -448,12 +416,12 @@ impl Log {
         if self.is_open() {
             self.log_dir().storage.run(kind, run);
         } else {
-            self.enqueue(Work::Append, move |log, state| {
+            self.enqueue(Work::Append, move |writing| {
                 // If the log cannot be opened, `work` finds no segments and returns the reason itself.
-                if let Err(error) = log.writer(state) {
-                    debug!(partition = %log.partition(), %error, "a log cannot be opened");
+                if let Err(error) = writing.open() {
+                    debug!(partition = %writing.log.partition(), %error, "a log cannot be opened");
                 }
-                log.log_dir().storage.run(kind, run);
+                writing.log.log_dir().storage.run(kind, run);
             });
         }
         result
@@ -468,5 +436,75 @@ impl Log {
             WriterState::Damaged(error) | WriterState::Gone(error) => Unusable::clone(error),
             _ => Unusable::Closed,
         }
+    }
+}
+
+impl Writing<'_, WriterState> {
+    /// Opens the log's files if they are closed, and returns the right to write to the open log. Waits for
+    /// the disk.
+    pub fn open(&mut self) -> Result<Writing<'_>, Unusable> {
+        let log = self.log;
+        log.log_dir().check()?;
+
+        if let WriterState::Moved(switch) = &*self.writer
+            && !log.log_dir().stopped.load(Ordering::Acquire)
+        {
+            let closed = switch.finish_switch(self).inspect_err(|error| {
+                warn!(partition = %log.partition(), %error, "the move of a log is not complete yet");
+                self.note_not_opened(error);
+            })?;
+            *self.writer = WriterState::Closed(closed);
+        }
+
+        if let WriterState::Closed(closed) = &*self.writer {
+            if log.log_dir().stopped.load(Ordering::Acquire) {
+                return Err(Unusable::Closed);
+            }
+            match self.open_closed(closed, false) {
+                Ok(writer) => self.opened(writer),
+                Err(error) if error.is_damage() => {
+                    self.keep_closed_as_damaged(&error);
+                    return Err(error);
+                }
+                Err(error) => {
+                    self.note_not_opened(&error);
+                    return Err(error);
+                }
+            }
+        }
+
+        match self.writer {
+            WriterState::Open(writer) => Ok(Writing::new(log, writer.as_mut())),
+            WriterState::Damaged(error) | WriterState::Gone(error) => Err(Unusable::clone(error)),
+            _ => Err(Unusable::Closed),
+        }
+    }
+
+    /// Returns the right to write to the open log, or `None` if the log is not open. Touches no file.
+    pub fn if_open(&mut self) -> Option<Writing<'_>> {
+        let WriterState::Open(writer) = self.writer else { return None };
+        Some(Writing::new(self.log, writer.as_mut()))
+    }
+
+    /// Returns the right to write through a new `writer`, which is not the log's writer yet because the log
+    /// is still being opened.
+    pub(super) const fn through<'b>(&'b self, writer: &'b mut Writer) -> Writing<'b> {
+        Writing::new(self.log, writer)
+    }
+
+    /// Keeps the log closed, because another attempt to open it would find the same damage.
+    fn keep_closed_as_damaged(&mut self, error: &Unusable) {
+        self.note_opened();
+        error!(partition = %self.log.partition(), %error, "log is not served");
+        *self.writer = WriterState::Damaged(Box::new(error.clone()));
+        self.report_damage(error);
+    }
+
+    /// Makes `writer` the writer of the log, whose files have just been opened.
+    pub(crate) fn opened(&mut self, writer: Writer) {
+        self.note_opened();
+        self.log.lacks_end.store(false, Ordering::Release);
+        *self.writer = WriterState::Open(Box::new(writer));
+        self.note_files_opened();
     }
 }

@@ -43,7 +43,7 @@ pub fn config() -> TopicConfig {
 impl Log {
     /// Truncates the log on its queue.
     pub fn truncate_to(self: &Arc<Self>, end: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit(move |log, state| log.truncate(state, end, ANY_REASON))
+        self.submit(move |writing| writing.truncate(end, ANY_REASON))
     }
 
     /// The first offset on the disk.

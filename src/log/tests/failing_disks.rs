@@ -286,9 +286,9 @@ fn log_takes_records_after_its_roll_or_its_closing_failed() {
         assert_eq!(values(log).len(), 25);
     };
     let roll = |log: &Arc<Log>| {
-        let rolled = log.submit(|log, state| {
-            let config = log.config();
-            log.writer(state)?.roll(log, &config)
+        let rolled = log.submit(|writing| {
+            let config = writing.log.config();
+            writing.open()?.roll(&config)
         });
         rolled.wait_blocking().is_ok()
     };

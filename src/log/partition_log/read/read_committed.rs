@@ -17,6 +17,7 @@ use crate::background::io_threads::Work;
 use crate::error::ReadError;
 use crate::format::offset;
 use crate::partition_log::Log;
+use crate::partition_log::writer_queue::Writing;
 use crate::producers::transactions::{self, AbortedTransaction, Change, OngoingTransactions};
 use crate::segment::{BlockingIo, Segment};
 
@@ -71,32 +72,6 @@ impl Log {
         offset(first.max(self.log_start_offset().get())).min(high_watermark)
     }
 
-    /// Records that a transaction begins or ends. The caller must do this before readers can see the batch.
-    /// Returns the transaction if it was aborted.
-    pub(crate) fn change_transactions(&self, change: Change) -> Option<AbortedTransaction> {
-        let mut locked = self.undecided.transactions.lock();
-        let undecided = locked.get_or_insert_default();
-        if let Change::Began(first_offset) = change {
-            self.undecided.from.fetch_min(first_offset, Ordering::AcqRel);
-        }
-        // Computing the last stable offset prunes the ended transactions, but a follower may never compute
-        // it. The high watermark may stay behind for many transactions, so the list is pruned only when its
-        // length is a power of two.
-        let count = undecided.ended_count();
-        if count >= ENDED_MAX && count.is_power_of_two() && matches!(change, Change::Ended { .. }) {
-            undecided.first(self.high_watermark().get());
-        }
-        undecided.apply(change)
-    }
-
-    /// Replaces the log's undecided transactions, when the log is opened or truncated.
-    pub(crate) fn set_undecided(&self, mut transactions: OngoingTransactions) {
-        let mut undecided = self.undecided.transactions.lock();
-        let first = transactions.first(self.high_watermark().get());
-        *undecided = first.is_some().then(|| Box::new(transactions));
-        self.undecided.from.store(first.unwrap_or(i64::MAX), Ordering::Release);
-    }
-
     /// Returns the first offset of the first transaction that has no marker yet.
     pub(crate) fn first_undecided(&self) -> Option<i64> {
         self.undecided.transactions.lock().as_ref()?.first_open()
@@ -144,6 +119,38 @@ impl Log {
     #[cfg(test)]
     pub(crate) fn ended_transactions(&self) -> usize {
         self.undecided.transactions.lock().as_ref().map_or(0, |all| all.ended_count())
+    }
+}
+
+impl Writing<'_> {
+    /// Records that a transaction begins or ends. The caller must do this before readers can see the batch.
+    /// Returns the transaction if it was aborted.
+    pub(crate) fn change_transactions(&self, change: Change) -> Option<AbortedTransaction> {
+        let log = self.log;
+        let mut locked = log.undecided.transactions.lock();
+        let undecided = locked.get_or_insert_default();
+        if let Change::Began(first_offset) = change {
+            log.undecided.from.fetch_min(first_offset, Ordering::AcqRel);
+        }
+        // Computing the last stable offset prunes the ended transactions, but a follower may never compute
+        // it. The high watermark may stay behind for many transactions, so the list is pruned only when its
+        // length is a power of two.
+        let count = undecided.ended_count();
+        if count >= ENDED_MAX && count.is_power_of_two() && matches!(change, Change::Ended { .. }) {
+            undecided.first(log.high_watermark().get());
+        }
+        undecided.apply(change)
+    }
+}
+
+impl<W> Writing<'_, W> {
+    /// Replaces the log's undecided transactions, when the log is opened or truncated.
+    pub(crate) fn set_undecided(&self, mut transactions: OngoingTransactions) {
+        let log = self.log;
+        let mut undecided = log.undecided.transactions.lock();
+        let first = transactions.first(log.high_watermark().get());
+        *undecided = first.is_some().then(|| Box::new(transactions));
+        log.undecided.from.store(first.unwrap_or(i64::MAX), Ordering::Release);
     }
 }
 

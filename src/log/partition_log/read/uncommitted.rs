@@ -12,6 +12,7 @@ use ketcd_base::types::Offset;
 
 use super::Read;
 use crate::partition_log::Log;
+use crate::partition_log::writer_queue::Writing;
 
 /// A guard for a read that may include uncommitted records. The log counts the read until the guard is
 /// dropped.
@@ -57,9 +58,9 @@ impl AsRef<[u8]> for CountedChunk {
     }
 }
 
-impl Log {
+impl Writing<'_> {
     /// Whether a reader may hold records above the high watermark.
     pub(crate) fn has_uncommitted_reads(&self) -> bool {
-        self.uncommitted_reads.fetch_add(0, Ordering::AcqRel) > 0
+        self.log.uncommitted_reads.fetch_add(0, Ordering::AcqRel) > 0
     }
 }

@@ -11,71 +11,75 @@ use std::sync::atomic::Ordering;
 use ketcd_base::info;
 use ketcd_base::sys::Map;
 
-use super::open::{Opened, writer_after};
-use super::replay::load_producers;
+use super::open::Opened;
 use super::sealed::sealed_before;
 use crate::format::file_names::SegmentFile;
 use crate::format::index::{FileSum, IndexSums, OffsetEntry, TimeEntry};
 use crate::log_dir::on_disk::read_epochs;
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::{SegmentList, read_header};
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::segment::Segment;
 use crate::segment::end::SegmentEnd;
 use crate::segment::listing::Listing;
 use crate::segment::scan::{Scan, ScanOptions, index_of, scan_from};
 
-/// Opens a log whose active segment had the base offset `base` and the size `position` when it was closed.
-/// Returns `None` if the files have changed since then, so that the log must be recovered.
-pub(super) fn open_clean(log: &Arc<Log>, base: i64, position: u32) -> io::Result<Option<Opened>> {
-    let directory = log.directory();
-    let volume = &log.log_dir().volume;
-    let Some(listing) = Listing::read(volume, &directory)? else { return Ok(None) };
-    if listing.bases.last() != Some(&base) {
-        return Ok(None);
+impl Writing<'_, WriterState> {
+    /// Opens a log whose active segment had the base offset `base` and the size `position` when it was
+    /// closed. Returns `None` if the files have changed since then, so that the log must be recovered.
+    pub(super) fn open_clean(&self, base: i64, position: u32) -> io::Result<Option<Opened>> {
+        let log = self.log;
+        let directory = log.directory();
+        let volume = &log.log_dir().volume;
+        let Some(listing) = Listing::read(volume, &directory)? else { return Ok(None) };
+        if listing.bases.last() != Some(&base) {
+            return Ok(None);
+        }
+
+        let file = volume.open_to_change(&SegmentFile::Log.path(&directory, base))?;
+        let first = read_header(&file, 0)?;
+        let begins_right = position == 0 || first.is_some_and(|header| header.base_offset >= base);
+        if file.size()? != u64::from(position) || !begins_right {
+            return Ok(None);
+        }
+
+        let location = log.location();
+        let rows = SegmentList::read(&location)?;
+        // The row is not compared with the segment's last batch here. If that batch differs, the row must
+        // stay as the evidence of the damage.
+        let row = match rows.at(base, position) {
+            Some(row) if log.index_files().has_indexes_of(row)? => Some(row),
+            _ => None,
+        };
+        let listed = row.map_or(0, |row| row.end.position);
+        let kept =
+            log.list.retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, listed))?;
+        self.load_notes(kept.notes);
+
+        let active = Segment::sealed(base, position, log.log_end_offset().get());
+        let mut found = match row {
+            Some(row) => Scan::at(row),
+            None => end_without_row(log, &active, &file.map(position as usize)?)?,
+        };
+        found.end.offset = log.log_end_offset().get();
+        found.end.first_timestamp = first.map(|header| header.max_timestamp);
+
+        // If a log got a leader epoch but no records, the clean stop has stored that epoch only with the
+        // log's end, and not in `leader-epoch-checkpoint`.
+        if read_epochs(volume, &directory)?.unwrap_or_default() != log.epoch_entries() {
+            log.epochs.is_dirty.store(true, Ordering::Release);
+        }
+
+        let segments = sealed_before(log, &rows, &listing.bases, listing.bases.len() - 1)?;
+        let mut writer = self.writer_after(Arc::new(file), found, position);
+        self.through(&mut writer).load_producers(&listing, &rows, &segments)?;
+
+        let mut opened = Opened { writer, segments, has_row: listed == position };
+        if opened.is_at_point(log) {
+            opened.writer.note_unchanged();
+        }
+        Ok(Some(opened))
     }
-
-    let file = volume.open_to_change(&SegmentFile::Log.path(&directory, base))?;
-    let first = read_header(&file, 0)?;
-    let begins_right = position == 0 || first.is_some_and(|header| header.base_offset >= base);
-    if file.size()? != u64::from(position) || !begins_right {
-        return Ok(None);
-    }
-
-    let location = log.location();
-    let rows = SegmentList::read(&location)?;
-    // The row is not compared with the segment's last batch here. If that batch differs, the row must stay as
-    // the evidence of the damage.
-    let row = match rows.at(base, position) {
-        Some(row) if log.index_files().has_indexes_of(row)? => Some(row),
-        _ => None,
-    };
-    let listed = row.map_or(0, |row| row.end.position);
-    let kept = log.list.retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, listed))?;
-    log.load_notes(kept.notes);
-
-    let active = Segment::sealed(base, position, log.log_end_offset().get());
-    let mut found = match row {
-        Some(row) => Scan::at(row),
-        None => end_without_row(log, &active, &file.map(position as usize)?)?,
-    };
-    found.end.offset = log.log_end_offset().get();
-    found.end.first_timestamp = first.map(|header| header.max_timestamp);
-
-    // If a log got a leader epoch but no records, the clean stop has stored that epoch only with the log's
-    // end, and not in `leader-epoch-checkpoint`.
-    if read_epochs(volume, &directory)?.unwrap_or_default() != log.epoch_entries() {
-        log.epochs.is_dirty.store(true, Ordering::Release);
-    }
-
-    let segments = sealed_before(log, &rows, &listing.bases, listing.bases.len() - 1)?;
-    let mut writer = writer_after(log, Arc::new(file), found, position);
-    writer.producers = load_producers(log, &listing, &rows, &segments, &writer)?;
-
-    let mut opened = Opened { writer, segments, has_row: listed == position };
-    if opened.is_at_point(log) {
-        opened.writer.note_unchanged();
-    }
-    Ok(Some(opened))
 }
 
 /// Finds the end of the active segment from its index files. If they are missing or damaged, it scans all

@@ -9,7 +9,6 @@ use std::sync::atomic::Ordering;
 
 use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset};
 
-use super::open;
 use crate::background::io_threads::Work;
 use crate::error::{AppendError, Unusable};
 use crate::format::empty::empty_batches;
@@ -18,7 +17,7 @@ use crate::format::offset;
 use crate::log_dir::strays::{Extent, extent_before};
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::read_header;
-use crate::partition_log::writer_queue::{Closed, WriterState};
+use crate::partition_log::writer_queue::{Closed, WriterState, Writing};
 use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite};
 use crate::segment::list::Rows;
@@ -52,26 +51,26 @@ impl Log {
         self: &Arc<Self>,
         skip_to: Option<Offset>,
     ) -> MaybeFuture<Result<Option<Missing>, Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            let known = match state {
+        self.submit_as(Work::Rewrite, move |writing| {
+            let known = match &*writing.writer {
                 WriterState::Damaged(error) => match **error {
-                    Unusable::EndMissing { known, .. } => log.known_end().max(known.get()),
-                    _ => log.known_end(),
+                    Unusable::EndMissing { known, .. } => writing.known_end().max(known.get()),
+                    _ => writing.known_end(),
                 },
-                _ => return log.writer(state).map(|_| None),
+                _ => return writing.open().map(|_| None),
             };
             // The log may have had readers before the damage was found.
-            let writer = open::open(log, &Closed::Unfinished, true)?;
+            let writer = writing.open_closed(&Closed::Unfinished, true)?;
             let end = writer.end.offset;
-            log.opened(state, writer);
+            writing.opened(writer);
             let to = known.max(end).max(skip_to.unwrap_or_default().get());
             if skip_to.is_some()
-                && let Err(error) = log.skip(state, end, to)
+                && let Err(error) = writing.skip(end, to)
             {
                 // The next attempt must skip the same offsets.
-                log.close_unfinished(state);
+                writing.close_unfinished();
                 let missing = Unusable::EndMissing { end: offset(end), known: offset(to) };
-                *state = WriterState::Damaged(Box::new(missing));
+                *writing.writer = WriterState::Damaged(Box::new(missing));
                 return Err(error);
             }
             Ok(Some(Missing { from: offset(end), to: offset(to) }))
@@ -81,23 +80,11 @@ impl Log {
     /// Begins the leader epoch `epoch`, and appends empty batches up to the offset `to`, so that no new
     /// record gets an earlier offset. This also restores a skip that was lost when the log was emptied.
     pub fn skip_to(self: &Arc<Self>, to: Offset, epoch: LeaderEpoch) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            let end = log.writer(state)?.end.offset;
-            log.begin_epoch(epoch);
-            log.skip(state, end, to.get())
+        self.submit_as(Work::Rewrite, move |writing| {
+            let end = writing.open()?.writer.end.offset;
+            writing.log.begin_epoch(epoch);
+            writing.skip(end, to.get())
         })
-    }
-
-    /// Appends empty batches so that the next record gets the offset `to`.
-    fn skip(self: &Arc<Self>, state: &mut WriterState, from: i64, to: i64) -> Result<(), Unusable> {
-        let epoch = self.latest_epoch().unwrap_or(LeaderEpoch(0));
-        for empty in empty_batches(from..to, epoch.get()) {
-            self.append_here(state, empty, epoch).map_err(|error| match error {
-                AppendError::Unusable(unusable) => unusable,
-                other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
-            })?;
-        }
-        Ok(())
     }
 
     /// How far the remaining records of a log reach that is [`Unusable::EndMissing`]. Without any, the log
@@ -135,25 +122,31 @@ impl Log {
             _ => None,
         }
     }
+}
+
+impl Writing<'_, WriterState> {
+    /// Appends empty batches so that the next record gets the offset `to`.
+    fn skip(&mut self, from: i64, to: i64) -> Result<(), Unusable> {
+        let epoch = self.log.latest_epoch().unwrap_or(LeaderEpoch(0));
+        for empty in empty_batches(from..to, epoch.get()) {
+            self.append_here(empty, epoch).map_err(|error| match error {
+                AppendError::Unusable(unusable) => unusable,
+                other => Unusable::Io(Arc::new(io::Error::other(other.to_string()))),
+            })?;
+        }
+        Ok(())
+    }
 
     /// Returns the offset that the log is known to have reached, because the records before it were committed
     /// or synced.
     fn known_end(&self) -> i64 {
-        self.high_watermark().max(self.recovery_point()).get()
-    }
-
-    /// Lowers the recovery point to `synced` and the high watermark to `committed`, where they are higher.
-    /// Call it before records are removed, so that they do not count as lost if the removal is interrupted.
-    pub(crate) fn lower_known_end(&self, synced: i64, committed: i64) {
-        self.recovery_point.fetch_min(synced, Ordering::AcqRel);
-        self.high_watermark.fetch_min(committed, Ordering::AcqRel);
-        self.activate();
+        self.log.high_watermark().max(self.log.recovery_point()).get()
     }
 
     /// Fails with [`Unusable::EndMissing`] if committed or synced records lie beyond `end`, the end offset
     /// that recovery has found. Records before the log start offset do not count.
     pub(super) fn check_end(&self, end: i64) -> Result<(), Unusable> {
-        let end = end.max(self.log_start_offset().get());
+        let end = end.max(self.log.log_start_offset().get());
         let known = self.known_end();
         if end < known {
             return Err(Unusable::EndMissing { end: offset(end), known: offset(known) });
@@ -165,20 +158,21 @@ impl Log {
     /// power failure, committed records that were not synced may be missing, so only the recovery point
     /// proves where the log reached. `rows` must have only rows that can be trusted.
     pub(super) fn evidence_after_crash<'a>(&self, rows: &'a Rows) -> Evidence<'a> {
-        let verify_from = self.recovery_point().get();
-        if self.log_dir().lost.pages {
+        let log = self.log;
+        let verify_from = log.recovery_point().get();
+        if log.log_dir().lost.pages {
             Evidence {
                 known_end: verify_from,
                 last_write: LastWrite::PowerFailed,
                 verify_from,
-                ..self.evidence(rows)
+                ..log.evidence(rows)
             }
         } else {
             Evidence {
                 known_end: self.known_end(),
                 last_write: LastWrite::Killed,
                 verify_from,
-                ..self.evidence(rows)
+                ..log.evidence(rows)
             }
         }
     }
@@ -192,17 +186,29 @@ impl Log {
             return Ok(Unusable::Corrupt(Box::new(hole)));
         }
 
-        let end = offset(hole.offsets.start).max(self.log_start_offset());
+        let end = offset(hole.offsets.start).max(self.log.log_start_offset());
         Ok(Unusable::EndMissing { end, known: offset(hole.offsets.end.max(self.known_end())) })
     }
 
     fn has_batches(&self, bases: &[i64]) -> io::Result<bool> {
         for base in bases {
-            let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), *base))?;
+            let file =
+                self.log.log_dir().volume.open_file(&SegmentFile::Log.path(&self.log.directory(), *base))?;
             if read_header(&file, 0)?.is_some_and(|header| header.base_offset >= *base) {
                 return Ok(true);
             }
         }
         Ok(false)
+    }
+}
+
+impl<W> Writing<'_, W> {
+    /// Lowers the recovery point to `synced` and the high watermark to `committed`, where they are higher.
+    /// Call it before records are removed, so that they do not count as lost if the removal is interrupted.
+    pub(crate) fn lower_known_end(&self, synced: i64, committed: i64) {
+        let log = self.log;
+        log.recovery_point.fetch_min(synced, Ordering::AcqRel);
+        log.high_watermark.fetch_min(committed, Ordering::AcqRel);
+        log.activate();
     }
 }

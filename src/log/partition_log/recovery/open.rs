@@ -29,12 +29,8 @@ use ketcd_base::types::Offset;
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::{debug, warn};
 
-use super::clean::open_clean;
-use super::gaps;
-use super::replay::load_producers;
 use super::sealed::missing_before;
-use super::swap;
-use super::unsynced::{RecoveryOptions, recover_segments};
+use super::unsynced::RecoveryOptions;
 use crate::background::io_threads::SingleJob;
 use crate::error::{FileError, Unusable};
 use crate::format::file_names::{PARTITION_METADATA, SegmentFile};
@@ -48,7 +44,7 @@ use crate::partition_log::Log;
 use crate::partition_log::first_offset;
 use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer::{Writer, jitter_ms};
-use crate::partition_log::writer_queue::Closed;
+use crate::partition_log::writer_queue::{Closed, WriterState, Writing};
 use crate::producers::Producers;
 use crate::producers::transactions::OngoingTransactions;
 use crate::segment::Segment;
@@ -56,34 +52,281 @@ use crate::segment::list::{Notes, Rows};
 use crate::segment::listing::Listing;
 use crate::segment::scan::Scan;
 
-/// Opens the files of a closed log, makes its segments visible to readers, and returns its writer. With
-/// `accepts_damage`, the log may end before records that it once had, and is truncated at its first damaged
-/// batch. Waits for the disk.
-///
-/// Errors: [`Unusable::Corrupt`] or [`Unusable::EndMissing`] if records are damaged or missing, in which case
-/// the damaged files stay as they are. Any other failure is returned as an I/O error.
-pub(crate) fn open(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Writer, Unusable> {
-    let failed = |error| log.log_dir().classify("open of a log", error);
-    let opened = open_files(log, closed, accepts_damage).map_err(failed)?;
-    log.report_optional(note_if_young(log));
-    let is_at_point = opened.is_at_point(log);
-    let Opened { mut writer, mut segments, .. } = opened;
+impl Writing<'_, WriterState> {
+    /// Opens the files of a closed log, makes its segments visible to readers, and returns its writer. With
+    /// `accepts_damage`, the log may end before records that it once had, and is truncated at its first
+    /// damaged batch. Waits for the disk.
+    ///
+    /// Errors: [`Unusable::Corrupt`] or [`Unusable::EndMissing`] if records are damaged or missing, in which
+    /// case the damaged files stay as they are. Any other failure is returned as an I/O error.
+    pub(crate) fn open_closed(&self, closed: &Closed, accepts_damage: bool) -> Result<Writer, Unusable> {
+        let log = self.log;
+        let failed = |error| log.log_dir().classify("open of a log", error);
+        let opened = self.open_files(closed, accepts_damage).map_err(failed)?;
+        log.report_optional(note_if_young(log));
+        let is_at_point = opened.is_at_point(log);
+        let Opened { mut writer, mut segments, .. } = opened;
 
-    segments.push(Arc::clone(&writer.segment));
-    let size = segments.iter().map(|segment| u64::from(segment.size_bytes())).sum();
-    log.size_bytes.store(size, Ordering::Relaxed);
-    if let Some(missing) = missing_before(log, first_offset(&segments).get()) {
-        segments.insert(0, missing);
-    }
-    log.set_segments(Some(segments));
-    log.recovered.store(true, Ordering::Release);
+        segments.push(Arc::clone(&writer.segment));
+        let size = segments.iter().map(|segment| u64::from(segment.size_bytes())).sum();
+        log.size_bytes.store(size, Ordering::Relaxed);
+        if let Some(missing) = missing_before(log, first_offset(&segments).get()) {
+            segments.insert(0, missing);
+        }
+        self.set_segments(Some(segments));
+        log.recovered.store(true, Ordering::Release);
 
-    // If the log was compacted, make sure that the segment list says so. The log goes on if this write fails.
-    log.report_optional(gaps::restore_note(log));
-    if !is_at_point {
-        log.report_point(writer.write_point(log));
+        // If the log was compacted, make sure that the segment list says so. The log goes on if this write
+        // fails.
+        log.report_optional(self.restore_note_of_gaps());
+        if !is_at_point {
+            log.report_point(self.through(&mut writer).write_point());
+        }
+        Ok(writer)
     }
-    Ok(writer)
+
+    /// Fails with [`Unusable::EndMissing`] if a log without segments is known to have had records, or may
+    /// have had records that no checkpoint shows. `listing` has the files that are left.
+    fn check_without_segments(&self, closed: &Closed, listing: Option<&Listing>) -> Result<(), Unusable> {
+        let log = self.log;
+        let start = log.log_start_offset();
+        self.check_end(start.get())?;
+
+        // A log that begins again is without segments for a moment, and then has their renamed files.
+        let was_emptied = listing.is_some_and(|listing| !listing.left_behind.is_empty());
+        let is_young = log.log_dir().young_logs.lock().contains(log.partition(), log.topic_id());
+        if matches!(closed, Closed::Unclean) && is_young && !was_emptied {
+            return Err(Unusable::EndMissing { end: start, known: start });
+        }
+        Ok(())
+    }
+
+    /// Creates, reopens or recovers the files of a log, depending on how the log was `closed`.
+    fn open_files(&self, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
+        let log = self.log;
+        if matches!(closed, Closed::New) {
+            let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
+            if listing.is_some_and(|listing| !listing.bases.is_empty()) {
+                // No known case leads here, but a new log must never write over another log. Set the old
+                // files aside as a stray: a log that stays on the disk, but is not served.
+                keep(&log.log_dir(), log.partition(), Offset::ZERO, NAME_IS_TAKEN)?;
+            }
+            // After a crash, the checkpoint files may still have the offsets of a deleted log with the same
+            // name.
+            log.log_dir().forget([log.partition()].into_iter())?;
+            return self.begin_empty(0);
+        }
+        // Complete or undo the replacements of segments that a crash has interrupted. Then restore the
+        // cleaner's checkpoint, or the gaps that compaction has left would count as damage.
+        self.settle_swaps()?;
+        self.restore_checkpoint_of_gaps()?;
+        if let Closed::Clean { active_base, active_position } = *closed {
+            if let Some(opened) = self.open_clean(active_base, active_position)? {
+                return Ok(opened);
+            }
+            warn!(partition = %log.partition(), "files changed since the log was closed; recovering");
+        }
+        self.recover(closed, accepts_damage)
+    }
+
+    /// Recovers a log after an unclean stop, after a failed change of its files, or if its files have changed
+    /// since a clean close. Keeps everything up to the first bad batch after the recovery point.
+    ///
+    /// `accepts_damage` allows the log to lose records that it once had.
+    fn recover(&self, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
+        let log = self.log;
+        let accepts_damage = accepts_damage || mutated(Mutation::S9CutAndGoOn);
+        // Readers may still have the last file mapped, so that the file must not shrink.
+        let has_readers = matches!(closed, Closed::Unfinished);
+        let start = log.log_start_offset().get();
+        let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
+        if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
+            self.check_without_segments(closed, listing.as_ref())?;
+        }
+        let Some(mut listing) = listing else { return self.begin_without_segments(start) };
+        let mut rows = SegmentList::read(&log.location())?;
+        self.raise_start_past_deleted(&listing, &rows)?;
+        let start = log.log_start_offset().get();
+        for name in &listing.left_behind {
+            gate::remove_other_file(&log.log_dir().volume, &format!("{}/{name}", log.directory()))?;
+        }
+        if listing.bases.is_empty() {
+            self.forget_epochs()?;
+            return self.begin_without_segments(start);
+        }
+        if read_topic_id(&log.log_dir().volume, &log.directory())?.is_none() {
+            // The file is damaged, or a release up to 0.7.0 has not synced it before a power failure.
+            write_topic_id(log)?;
+        }
+        if log.log_dir().lost.pages {
+            // The machine has restarted, so unsynced pages may be gone. Rows beyond the recovery point may
+            // describe batches that never reached the disk.
+            rows.retain(|row| row.end.offset <= log.recovery_point().get());
+        }
+        let mut recovered =
+            self.recover_segments(&mut listing, &rows, RecoveryOptions { accepts_damage, has_readers })?;
+        let end = recovered.writer.end.offset;
+        if start > end {
+            // All records in the files were deleted before the stop, so the log continues empty at its start
+            // offset.
+            warn!(
+                partition = %log.partition(),
+                start,
+                end,
+                "the log ends before its start offset; it continues empty at that offset"
+            );
+            let permit = self.permit_before_start(end)?;
+            for base in &listing.bases {
+                self.remove_segment(&permit, *base)?;
+            }
+            self.forget_epochs()?;
+            return self.begin_without_segments(start);
+        }
+        let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
+        // If the checkpoint of the log start offsets has a valid checksum, `start` is reliable. Any records
+        // between `start` and the first segment were then lost, and must show as a hole. Otherwise, raise
+        // `start` to the first segment.
+        let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
+        let start = if is_certain { start } else { start.max(first_base) };
+        log.change_epochs(|epochs| {
+            let cut = epochs.truncate_from_end(end);
+            epochs.truncate_from_start(start) || cut
+        });
+        let recovery_point = log.recovery_point().get().min(end);
+        if log.recovery_point().get() > end {
+            log.store_offset(Checkpoint::RecoveryPoint, offset(recovery_point))?;
+        }
+        if log.high_watermark().get() > end || log.cleaned_offset() > Some(end) {
+            // Lower the checkpoints of the high watermark and of the cleaner to `end`. Otherwise new records
+            // at these offsets would count as compacted, or as committed after another crash.
+            self.limit_checkpoints(end)?;
+        }
+        self.set_offsets(start, end, recovery_point);
+        self.through(&mut recovered.writer).load_producers(&listing, &rows, &recovered.segments)?;
+
+        if recovered.is_as_closed(log) {
+            recovered.writer.note_unchanged();
+        } else {
+            log.note_names_changed();
+        }
+        debug!(partition = %log.partition(), start, end, recovery_point, "log recovered");
+        Ok(recovered)
+    }
+
+    /// Begins an empty log at `start` in place of a log that has no segment left. Forgets everything that
+    /// described the old records, because other records may get their offsets.
+    fn begin_without_segments(&self, start: i64) -> Result<Opened, FileError> {
+        let log = self.log;
+        remove_derived_files(log)?;
+        // If the empty log kept its last leader epoch from a clean stop, it would refuse the leader's records
+        // of older epochs.
+        log.change_epochs(Epochs::clear);
+        if log.recovery_point().get() > start {
+            log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
+        }
+        self.limit_checkpoints(start)?;
+
+        self.begin_empty(start)
+    }
+
+    /// Creates an empty log that begins at `base_offset`, and forgets its transactions.
+    fn begin_empty(&self, base_offset: i64) -> Result<Opened, FileError> {
+        let writer = self.create(base_offset)?;
+        // The log may still remember an open transaction from files that are gone now.
+        self.set_undecided(OngoingTransactions::default());
+        Ok(Opened { writer, segments: Vec::new(), has_row: true })
+    }
+
+    /// Raises the log start offset if its checkpoint is stale or damaged. The true offset comes from a note
+    /// in `ketcd-segments`, or from the segment files that were renamed for deletion.
+    fn raise_start_past_deleted(&self, listing: &Listing, rows: &Rows) -> Result<(), FileError> {
+        let log = self.log;
+        let recorded = log.log_start_offset().get();
+        let start = listing.log_start(
+            &log.log_dir().volume,
+            &log.directory(),
+            rows,
+            recorded,
+            log.may_have_gaps(),
+        )?;
+        if recorded < start {
+            log.store_offset(Checkpoint::LogStart, offset(start))?;
+            self.set_log_start(&Permit::UNUSED, start);
+        }
+        Ok(())
+    }
+}
+
+impl<W> Writing<'_, W> {
+    /// Creates an empty log that begins at `base_offset`, in a new directory, and returns its writer.
+    pub(crate) fn create(&self, base_offset: i64) -> Result<Writer, FileError> {
+        let log = self.log;
+        log.log_dir().volume.create_directory(&log.directory())?;
+        log.log_dir().root_dirty.store(true, Ordering::Release);
+        log.note_names_changed();
+        self.clear_list()?;
+        write_topic_id(log)?;
+        let writer = self.create_segment(base_offset)?;
+        self.set_offsets(base_offset, base_offset, base_offset);
+        Ok(writer)
+    }
+
+    /// Creates a new, empty active segment and returns its writer.
+    pub(crate) fn create_segment(&self, base_offset: i64) -> std::io::Result<Writer> {
+        let log = self.log;
+        let path = SegmentFile::Log.path(&log.directory(), base_offset);
+        let file = log.log_dir().volume.create_file(&path)?;
+        log.note_names_changed();
+        Ok(self.writer_after(Arc::new(file), Scan::of_empty(base_offset), 0))
+    }
+
+    /// Returns a writer that appends to the active segment `file` after the batches that `found` describes.
+    /// `file_bytes` is the size of the file. The writer knows no producers yet.
+    pub(crate) fn writer_after(&self, file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Writer {
+        let log = self.log;
+        let end = found.end;
+        let segment = Arc::new(Segment::active(Arc::clone(&file), found, file_bytes.max(end.position)));
+        Writer {
+            segment,
+            file,
+            end,
+            producers: Producers::default(),
+            created_ms: log.log_dir().clock.latest_ms(),
+            jitter_ms: jitter_ms(&log.config()),
+            next_point: end.position.saturating_add(log.log_dir().options.point_interval_bytes),
+            noted: Notes::default(),
+            background_job: SingleJob::default(),
+            when_closed: None,
+        }
+    }
+
+    /// Renames the files of a segment and schedules their deletion. Skips missing files.
+    pub(crate) fn remove_segment(&self, permit: &Permit, base: i64) -> std::io::Result<()> {
+        self.remove_files(permit, base, &SegmentFile::ALL)
+    }
+
+    /// Renames a segment's files of the given `kinds` and schedules their deletion. Skips missing files.
+    pub(crate) fn remove_files(
+        &self,
+        permit: &Permit,
+        base: i64,
+        kinds: &[SegmentFile],
+    ) -> std::io::Result<()> {
+        let log = self.log;
+        let directory = log.directory();
+        let paths = kinds.iter().map(|kind| kind.path(&directory, base));
+        log.log_dir().delete_files(permit, paths, log.config_ref().file_delete_delay_ms)?;
+        log.note_names_changed();
+        Ok(())
+    }
+
+    /// Empties `leader-epoch-checkpoint` on the disk. Call this if the segments are gone, or to make recovery
+    /// read the leader epochs from the batches.
+    pub(crate) fn forget_epochs(&self) -> std::io::Result<()> {
+        let log = self.log;
+        log.epochs.is_dirty.store(true, Ordering::Release);
+        write_epochs(&log.log_dir().volume, &log.directory(), &[])
+    }
 }
 
 /// Makes sure that the start after a kill knows of this log, even if its files are gone by then.
@@ -93,47 +336,6 @@ fn note_if_young(log: &Log) -> std::io::Result<()> {
         return Ok(());
     }
     log_dir.young_logs.lock().add(&log_dir.volume, log.partition(), log.topic_id())
-}
-
-/// Fails with [`Unusable::EndMissing`] if a log without segments is known to have had records, or may have
-/// had records that no checkpoint shows. `listing` has the files that are left.
-fn check_without_segments(log: &Log, closed: &Closed, listing: Option<&Listing>) -> Result<(), Unusable> {
-    let start = log.log_start_offset();
-    log.check_end(start.get())?;
-
-    // A log that begins again is without segments for a moment, and then has their renamed files.
-    let was_emptied = listing.is_some_and(|listing| !listing.left_behind.is_empty());
-    let is_young = log.log_dir().young_logs.lock().contains(log.partition(), log.topic_id());
-    if matches!(closed, Closed::Unclean) && is_young && !was_emptied {
-        return Err(Unusable::EndMissing { end: start, known: start });
-    }
-    Ok(())
-}
-
-/// Creates, reopens or recovers the files of a log, depending on how the log was `closed`.
-fn open_files(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
-    if matches!(closed, Closed::New) {
-        let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
-        if listing.is_some_and(|listing| !listing.bases.is_empty()) {
-            // No known case leads here, but a new log must never write over another log. Set the old files
-            // aside as a stray: a log that stays on the disk, but is not served.
-            keep(&log.log_dir(), log.partition(), Offset::ZERO, NAME_IS_TAKEN)?;
-        }
-        // After a crash, the checkpoint files may still have the offsets of a deleted log with the same name.
-        log.log_dir().forget([log.partition()].into_iter())?;
-        return Opened::empty(log, 0);
-    }
-    // Complete or undo the replacements of segments that a crash has interrupted. Then restore the cleaner's
-    // checkpoint, or the gaps that compaction has left would count as damage.
-    swap::settle(log)?;
-    gaps::restore_checkpoint(log)?;
-    if let Closed::Clean { active_base, active_position } = *closed {
-        if let Some(opened) = open_clean(log, active_base, active_position)? {
-            return Ok(opened);
-        }
-        warn!(partition = %log.partition(), "files changed since the log was closed; recovering");
-    }
-    recover(log, closed, accepts_damage)
 }
 
 /// The writer and the segments of a log whose files were opened, before readers can see them.
@@ -146,13 +348,6 @@ pub(super) struct Opened {
 }
 
 impl Opened {
-    fn empty(log: &Log, base_offset: i64) -> Result<Self, FileError> {
-        let writer = create(log, base_offset)?;
-        // The log may still remember an open transaction from files that are gone now.
-        log.set_undecided(OngoingTransactions::default());
-        Ok(Self { writer, segments: Vec::new(), has_row: true })
-    }
-
     /// Whether the log is empty or has a point at its end, so that opening it again would read no batch.
     pub fn is_at_point(&self, log: &Log) -> bool {
         let is_empty = self.segments.is_empty() && self.writer.end.position == 0;
@@ -170,18 +365,6 @@ impl Opened {
     }
 }
 
-/// Creates an empty log that begins at `base_offset`, in a new directory, and returns its writer.
-pub(crate) fn create(log: &Log, base_offset: i64) -> Result<Writer, FileError> {
-    log.log_dir().volume.create_directory(&log.directory())?;
-    log.log_dir().root_dirty.store(true, Ordering::Release);
-    log.note_names_changed();
-    log.clear_list()?;
-    write_topic_id(log)?;
-    let writer = create_segment(log, base_offset)?;
-    log.set_offsets(base_offset, base_offset, base_offset);
-    Ok(writer)
-}
-
 /// Writes the topic id and syncs it. If a power failure left records without their id, a later topic of the
 /// same name would take them for its own.
 fn write_topic_id(log: &Log) -> std::io::Result<()> {
@@ -190,132 +373,6 @@ fn write_topic_id(log: &Log) -> std::io::Result<()> {
     let volume = &log.log_dir().volume;
     volume.write_rebuildable(&path, metadata.as_bytes())?;
     volume.open_file(&path)?.sync()
-}
-
-/// Creates a new, empty active segment and returns its writer.
-pub(crate) fn create_segment(log: &Log, base_offset: i64) -> std::io::Result<Writer> {
-    let path = SegmentFile::Log.path(&log.directory(), base_offset);
-    let file = log.log_dir().volume.create_file(&path)?;
-    log.note_names_changed();
-    Ok(writer_after(log, Arc::new(file), Scan::of_empty(base_offset), 0))
-}
-
-/// Returns a writer that appends to the active segment `file` after the batches that `found` describes.
-/// `file_bytes` is the size of the file. The writer knows no producers yet.
-pub(crate) fn writer_after(log: &Log, file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Writer {
-    let end = found.end;
-    let segment = Arc::new(Segment::active(Arc::clone(&file), found, file_bytes.max(end.position)));
-    Writer {
-        segment,
-        file,
-        end,
-        producers: Producers::default(),
-        created_ms: log.log_dir().clock.latest_ms(),
-        jitter_ms: jitter_ms(&log.config()),
-        next_point: end.position.saturating_add(log.log_dir().options.point_interval_bytes),
-        noted: Notes::default(),
-        background_job: SingleJob::default(),
-        when_closed: None,
-    }
-}
-
-/// Recovers a log after an unclean stop, after a failed change of its files, or if its files have changed
-/// since a clean close. Keeps everything up to the first bad batch after the recovery point.
-///
-/// `accepts_damage` allows the log to lose records that it once had.
-fn recover(log: &Arc<Log>, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
-    let accepts_damage = accepts_damage || mutated(Mutation::S9CutAndGoOn);
-    // Readers may still have the last file mapped, so that the file must not shrink.
-    let has_readers = matches!(closed, Closed::Unfinished);
-    let start = log.log_start_offset().get();
-    let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
-    if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
-        check_without_segments(log, closed, listing.as_ref())?;
-    }
-    let Some(mut listing) = listing else { return begin_without_segments(log, start) };
-    let mut rows = SegmentList::read(&log.location())?;
-    raise_start_past_deleted(log, &listing, &rows)?;
-    let start = log.log_start_offset().get();
-    for name in &listing.left_behind {
-        gate::remove_other_file(&log.log_dir().volume, &format!("{}/{name}", log.directory()))?;
-    }
-    if listing.bases.is_empty() {
-        forget_epochs(log)?;
-        return begin_without_segments(log, start);
-    }
-    if read_topic_id(&log.log_dir().volume, &log.directory())?.is_none() {
-        // The file is damaged, or a release up to 0.7.0 has not synced it before a power failure.
-        write_topic_id(log)?;
-    }
-    if log.log_dir().lost.pages {
-        // The machine has restarted, so unsynced pages may be gone. Rows beyond the recovery point may
-        // describe batches that never reached the disk.
-        rows.retain(|row| row.end.offset <= log.recovery_point().get());
-    }
-    let mut recovered =
-        recover_segments(log, &mut listing, &rows, RecoveryOptions { accepts_damage, has_readers })?;
-    let end = recovered.writer.end.offset;
-    if start > end {
-        // All records in the files were deleted before the stop, so the log continues empty at its start
-        // offset.
-        warn!(
-            partition = %log.partition(),
-            start,
-            end,
-            "the log ends before its start offset; it continues empty at that offset"
-        );
-        let permit = log.permit_before_start(end)?;
-        for base in &listing.bases {
-            remove_segment(log, &permit, *base)?;
-        }
-        forget_epochs(log)?;
-        return begin_without_segments(log, start);
-    }
-    let first_base = recovered.segments.first().unwrap_or(&recovered.writer.segment).base_offset();
-    // If the checkpoint of the log start offsets has a valid checksum, `start` is reliable. Any records
-    // between `start` and the first segment were then lost, and must show as a hole. Otherwise, raise `start`
-    // to the first segment.
-    let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
-    let start = if is_certain { start } else { start.max(first_base) };
-    log.change_epochs(|epochs| {
-        let cut = epochs.truncate_from_end(end);
-        epochs.truncate_from_start(start) || cut
-    });
-    let recovery_point = log.recovery_point().get().min(end);
-    if log.recovery_point().get() > end {
-        log.store_offset(Checkpoint::RecoveryPoint, offset(recovery_point))?;
-    }
-    if log.high_watermark().get() > end || log.cleaned_offset() > Some(end) {
-        // Lower the checkpoints of the high watermark and of the cleaner to `end`. Otherwise new records at
-        // these offsets would count as compacted, or as committed after another crash.
-        log.limit_checkpoints(end)?;
-    }
-    log.set_offsets(start, end, recovery_point);
-    recovered.writer.producers =
-        load_producers(log, &listing, &rows, &recovered.segments, &recovered.writer)?;
-
-    if recovered.is_as_closed(log) {
-        recovered.writer.note_unchanged();
-    } else {
-        log.note_names_changed();
-    }
-    debug!(partition = %log.partition(), start, end, recovery_point, "log recovered");
-    Ok(recovered)
-}
-
-/// Begins an empty log at `start` in place of a log that has no segment left. Forgets everything that
-/// described the old records, because other records may get their offsets.
-fn begin_without_segments(log: &Log, start: i64) -> Result<Opened, FileError> {
-    remove_derived_files(log)?;
-    // If the empty log kept its last leader epoch from a clean stop, it would refuse the leader's records of
-    // older epochs.
-    log.change_epochs(Epochs::clear);
-    if log.recovery_point().get() > start {
-        log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
-    }
-    log.limit_checkpoints(start)?;
-
-    Opened::empty(log, start)
 }
 
 /// Durably removes all indexes and producer snapshots. Recovery would trust an old snapshot as soon as the
@@ -335,43 +392,4 @@ fn remove_derived_files(log: &Log) -> std::io::Result<()> {
         gate::remove_other_file(volume, &format!("{directory}/{}", entry.name))?;
     }
     volume.sync_directory(&directory)
-}
-
-/// Raises the log start offset if its checkpoint is stale or damaged. The true offset comes from a note in
-/// `ketcd-segments`, or from the segment files that were renamed for deletion.
-fn raise_start_past_deleted(log: &Log, listing: &Listing, rows: &Rows) -> Result<(), FileError> {
-    let recorded = log.log_start_offset().get();
-    let start =
-        listing.log_start(&log.log_dir().volume, &log.directory(), rows, recorded, log.may_have_gaps())?;
-    if recorded < start {
-        log.store_offset(Checkpoint::LogStart, offset(start))?;
-        log.set_log_start(&Permit::UNUSED, start);
-    }
-    Ok(())
-}
-
-/// Renames the files of a segment and schedules their deletion. Skips missing files.
-pub(crate) fn remove_segment(log: &Log, permit: &Permit, base: i64) -> std::io::Result<()> {
-    remove_files(log, permit, base, &SegmentFile::ALL)
-}
-
-/// Renames a segment's files of the given `kinds` and schedules their deletion. Skips missing files.
-pub(crate) fn remove_files(
-    log: &Log,
-    permit: &Permit,
-    base: i64,
-    kinds: &[SegmentFile],
-) -> std::io::Result<()> {
-    let directory = log.directory();
-    let paths = kinds.iter().map(|kind| kind.path(&directory, base));
-    log.log_dir().delete_files(permit, paths, log.config_ref().file_delete_delay_ms)?;
-    log.note_names_changed();
-    Ok(())
-}
-
-/// Empties `leader-epoch-checkpoint` on the disk. Call this if the segments are gone, or to make recovery
-/// read the leader epochs from the batches.
-pub(crate) fn forget_epochs(log: &Log) -> std::io::Result<()> {
-    log.epochs.is_dirty.store(true, Ordering::Release);
-    write_epochs(&log.log_dir().volume, &log.directory(), &[])
 }

@@ -36,7 +36,7 @@ use super::sealed::judge_end;
 use crate::format::file_names::SegmentFile;
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::has_last_batch_of;
-use crate::partition_log::writer::Writer;
+use crate::partition_log::writer_queue::Writing;
 use crate::producers::transactions::{self, AbortedTransaction, OngoingTransactions};
 use crate::producers::{Producers, snapshot};
 use crate::segment::Segment;
@@ -131,70 +131,83 @@ impl<'a> Replay<'a> {
     }
 }
 
-/// Returns the producer state at the writer's end, from the newest valid snapshot and the batches after it.
-/// Also sets the aborted transactions of all segments, and removes snapshots that are no longer needed.
-/// `segments` has the sealed segments.
-///
-/// If a damaged `.txnindex` makes a snapshot within a segment useless, the state is rebuilt from a snapshot
-/// at the start of a segment.
-pub(crate) fn load_producers(
-    log: &Arc<Log>,
-    listing: &Listing,
-    rows: &Rows,
-    segments: &[Arc<Segment>],
-    writer: &Writer,
-) -> io::Result<Producers> {
-    match load(log, listing, rows, segments, writer) {
-        Err(error) if error.kind() == ErrorKind::InvalidData => {
-            warn!(
-                partition = %log.partition(),
-                %error,
-                "the producer state is rebuilt from the start of a segment"
-            );
-            let (snapshots, inside): (Vec<i64>, Vec<i64>) =
-                listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
-            for at in inside {
-                log.location().remove_snapshot(at)?;
+impl Writing<'_> {
+    /// Gives the writer the producer state at its end, from the newest valid snapshot and the batches after
+    /// it. Also sets the aborted transactions of all segments, and removes snapshots that are no longer
+    /// needed. `segments` has the sealed segments.
+    ///
+    /// If a damaged `.txnindex` makes a snapshot within a segment useless, the state is rebuilt from a
+    /// snapshot at the start of a segment.
+    pub(crate) fn load_producers(
+        &mut self,
+        listing: &Listing,
+        rows: &Rows,
+        segments: &[Arc<Segment>],
+    ) -> io::Result<()> {
+        self.writer.producers = match self.replay_producers(listing, rows, segments) {
+            Err(error) if error.kind() == ErrorKind::InvalidData => {
+                warn!(
+                    partition = %self.log.partition(),
+                    %error,
+                    "the producer state is rebuilt from the start of a segment"
+                );
+                let (snapshots, inside): (Vec<i64>, Vec<i64>) =
+                    listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
+                for at in inside {
+                    self.log.location().remove_snapshot(at)?;
+                }
+                self.replay_producers(&Listing { snapshots, ..listing.clone() }, rows, segments)
             }
-            load(log, &Listing { snapshots, ..listing.clone() }, rows, segments, writer)
+            loaded => loaded,
+        }?;
+        Ok(())
+    }
+
+    fn replay_producers(
+        &self,
+        listing: &Listing,
+        rows: &Rows,
+        segments: &[Arc<Segment>],
+    ) -> io::Result<Producers> {
+        let log = self.log;
+        let (from, producers) = load_snapshot(log, listing, rows, self.writer.end.offset)?;
+        let mut replay = Replay::new(log, rows, producers);
+        for segment in segments {
+            if segment.end_offset() <= from {
+                if precedes_missing_aborts(log, segment, listing, rows)? {
+                    segment.set_aborted(Aborted::Lost);
+                } else {
+                    set_stored_aborted(segment, listing, rows);
+                }
+                continue;
+            }
+
+            replay.continue_index(log, segment, listing, from)?;
+            let has_index = listing.aborted.contains(&segment.base_offset());
+            if has_index || segment.with_aborted(<[_]>::is_empty) == Some(false) {
+                log.index_files().replace_aborted(segment)?;
+            }
         }
-        loaded => loaded,
+
+        replay.continue_index(log, &self.writer.segment, listing, from)?;
+        let Replay { mut producers, undecided, .. } = replay;
+        self.set_undecided(undecided);
+        if from < self.writer.end.offset {
+            producers.expire(log.producers_expire_before(log.log_dir().clock.earliest_ms()));
+        }
+        Ok(producers)
     }
 }
 
-fn load(
-    log: &Log,
-    listing: &Listing,
-    rows: &Rows,
-    segments: &[Arc<Segment>],
-    writer: &Writer,
-) -> io::Result<Producers> {
-    let (from, producers) = load_snapshot(log, listing, rows, writer.end.offset)?;
-    let mut replay = Replay::new(log, rows, producers);
-    for segment in segments {
-        if segment.end_offset() <= from {
-            if precedes_missing_aborts(log, segment, listing, rows)? {
-                segment.set_aborted(Aborted::Lost);
-            } else {
-                set_stored_aborted(segment, listing, rows);
-            }
-            continue;
+impl<W> Writing<'_, W> {
+    /// Removes all producer snapshots of a log. Call it when the log restarts empty.
+    pub(crate) fn remove_snapshots(&self) -> io::Result<()> {
+        let log = self.log;
+        for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
+            log.location().remove_snapshot(at)?;
         }
-
-        replay.continue_index(log, segment, listing, from)?;
-        let has_index = listing.aborted.contains(&segment.base_offset());
-        if has_index || segment.with_aborted(<[_]>::is_empty) == Some(false) {
-            log.index_files().replace_aborted(segment)?;
-        }
+        Ok(())
     }
-
-    replay.continue_index(log, &writer.segment, listing, from)?;
-    let Replay { mut producers, undecided, .. } = replay;
-    log.set_undecided(undecided);
-    if from < writer.end.offset {
-        producers.expire(log.producers_expire_before(log.log_dir().clock.earliest_ms()));
-    }
-    Ok(producers)
 }
 
 /// Whether a segment is missing after `segment`, and a row or a leftover `.txnindex` shows that it had
@@ -329,12 +342,4 @@ fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<Aborte
     let bytes = log.location().read_derived(SegmentFile::TxnIndex, segment.base_offset())?;
     transactions::decode_index(&bytes, segment.base_offset(), end)
         .ok_or_else(|| io::Error::new(ErrorKind::InvalidData, format!("{path} is damaged")))
-}
-
-/// Removes all producer snapshots of a log. Call it when the log restarts empty.
-pub(crate) fn remove_snapshots(log: &Log) -> io::Result<()> {
-    for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
-        log.location().remove_snapshot(at)?;
-    }
-    Ok(())
 }

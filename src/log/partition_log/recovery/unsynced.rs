@@ -11,7 +11,7 @@ use std::sync::Arc;
 
 use ketcd_base::{info, warn};
 
-use super::open::{Opened, remove_segment, writer_after};
+use super::open::Opened;
 use super::sealed::{remove_foreign_batches, sealed_before};
 use crate::error::{FileError, Unusable};
 use crate::format::file_names::SegmentFile;
@@ -20,6 +20,7 @@ use crate::log_dir::gate::{self, Permit};
 use crate::log_dir::on_disk::read_epochs;
 use crate::partition_log::Log;
 use crate::partition_log::writer::Writer;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::segment::Segment;
 use crate::segment::end::SegmentEnd;
@@ -39,59 +40,140 @@ pub(super) struct RecoveryOptions {
     pub has_readers: bool,
 }
 
-/// Recovers the segments in `listing`, keeping everything up to the first bad batch after the recovery point.
-/// Removed segments are also removed from `listing`. `rows` must have only rows that can be trusted: after a
-/// power failure, these are the rows up to the recovery point.
-pub(super) fn recover_segments(
-    log: &Arc<Log>,
-    listing: &mut Listing,
-    rows: &Rows,
-    options: RecoveryOptions,
-) -> Result<Opened, FileError> {
-    let bases = listing.bases.clone();
-    let epochs = read_epochs(&log.log_dir().volume, &log.directory())?;
-    // Without `leader-epoch-checkpoint`, all segments are scanned to restore the leader epochs.
-    let first = match &epochs {
-        Some(_) => bases.partition_point(|base| *base < log.recovery_point().get()).saturating_sub(1),
-        None => 0,
-    };
+impl Writing<'_, WriterState> {
+    /// Recovers the segments in `listing`, keeping everything up to the first bad batch after the recovery
+    /// point. Removed segments are also removed from `listing`. `rows` must have only rows that can be
+    /// trusted: after a power failure, these are the rows up to the recovery point.
+    pub(super) fn recover_segments(
+        &self,
+        listing: &mut Listing,
+        rows: &Rows,
+        options: RecoveryOptions,
+    ) -> Result<Opened, FileError> {
+        let log = self.log;
+        let bases = listing.bases.clone();
+        let epochs = read_epochs(&log.log_dir().volume, &log.directory())?;
+        // Without `leader-epoch-checkpoint`, all segments are scanned to restore the leader epochs.
+        let first = match &epochs {
+            Some(_) => bases.partition_point(|base| *base < log.recovery_point().get()).saturating_sub(1),
+            None => 0,
+        };
 
-    let mut recovery = Recovery {
-        log,
-        rows,
-        segments: sealed_before(log, rows, &bases, first)?,
-        epochs: Epochs::new(epochs.unwrap_or_default()),
-        resumed_at: BTreeMap::new(),
-        unlisted: Vec::new(),
-    };
+        let mut recovery = Recovery {
+            writing: self,
+            rows,
+            segments: sealed_before(log, rows, &bases, first)?,
+            epochs: Epochs::new(epochs.unwrap_or_default()),
+            resumed_at: BTreeMap::new(),
+            unlisted: Vec::new(),
+        };
 
-    for (at, base) in bases.iter().copied().enumerate().skip(first) {
-        let later = bases.get(at + 1..).expect("`at` is an index of `bases`");
-        let next = later.first().copied();
-        if let Some(next) = next {
-            remove_foreign_batches(log, base, next)?;
-        }
-
-        let scanned = recovery.scan(base, next)?;
-        match next {
-            Some(next) if scanned.continues_at(next, log.may_have_gaps()) => recovery.seal(scanned, next)?,
-            Some(next) if next <= log.log_start_offset().get() => {
-                *listing = remove_deleted_segments(log, &bases, next)?;
-                return recover_segments(log, listing, rows, options);
+        for (at, base) in bases.iter().copied().enumerate().skip(first) {
+            let later = bases.get(at + 1..).expect("`at` is an index of `bases`");
+            let next = later.first().copied();
+            if let Some(next) = next {
+                remove_foreign_batches(log, base, next)?;
             }
-            _ => {
-                let writer = end_log(log, scanned, later, options)?;
-                listing.bases.truncate(at + 1);
-                return Ok(recovery.finish(writer)?);
+
+            let scanned = recovery.scan(base, next)?;
+            match next {
+                Some(next) if scanned.continues_at(next, log.may_have_gaps()) => {
+                    recovery.seal(scanned, next)?
+                }
+                Some(next) if next <= log.log_start_offset().get() => {
+                    *listing = self.remove_deleted_segments(&bases, next)?;
+                    return self.recover_segments(listing, rows, options);
+                }
+                _ => {
+                    let writer = self.end_log(scanned, later, options)?;
+                    listing.bases.truncate(at + 1);
+                    return Ok(recovery.finish(writer)?);
+                }
             }
         }
+        Err(Unusable::Closed.into())
     }
-    Err(Unusable::Closed.into())
+
+    /// Makes the `scanned` segment the active segment, and returns its writer. Removes the bytes after its
+    /// intact batches, and the `later` segments. If records are damaged or missing and `options` does not
+    /// accept that, it fails and changes nothing.
+    fn end_log(
+        &self,
+        scanned: Scanned,
+        later: &[i64],
+        options: RecoveryOptions,
+    ) -> Result<Writer, FileError> {
+        let log = self.log;
+        let Scanned { path, size, found, hole } = scanned;
+        let base = found.end.base_offset;
+        if !options.accepts_damage {
+            if let Some(hole) = hole {
+                return Err(self.error_of(hole, size, later)?.into());
+            }
+            self.check_end(found.end.offset)?;
+        }
+
+        let file = log.log_dir().volume.open_to_change(&path)?;
+        let has_rest = found.stopped_by.is_some() || !later.is_empty();
+        let permit = if has_rest {
+            permit_for_rest(log, found.end.offset, options.accepts_damage)?
+        } else {
+            Permit::UNUSED
+        };
+
+        let position = u64::from(found.end.position);
+        if position < size {
+            if let Some(reason) = &found.stopped_by {
+                warn!(
+                    partition = %log.partition(),
+                    segment = base,
+                    position,
+                    bytes = size - position,
+                    reason,
+                    "incomplete batch at the end of the log is truncated"
+                );
+            }
+            if options.has_readers {
+                gate::overwrite(&permit, &file, position..size)?;
+            } else {
+                gate::cut_file(&permit, &file, position)?;
+            }
+        }
+
+        for later in later {
+            warn!(
+                partition = %log.partition(),
+                segment = later,
+                "segment after the incomplete batch is removed"
+            );
+            self.remove_segment(&permit, *later)?;
+        }
+
+        let file_bytes = length_of(file.size()?);
+        Ok(self.writer_after(Arc::new(file), found, file_bytes))
+    }
+
+    /// Removes the segments before `end`, which must not exceed the log start offset, and lists the directory
+    /// again. Such segments remain if their deletion has failed, and a gap after them must not be taken for
+    /// the end of the log.
+    fn remove_deleted_segments(&self, bases: &[i64], end: i64) -> Result<Listing, FileError> {
+        let log = self.log;
+        let permit = self.permit_before_start(end)?;
+        for base in bases.iter().take_while(|base| **base < end) {
+            info!(
+                partition = %log.partition(),
+                segment = base,
+                "a segment before the start offset is removed"
+            );
+            self.remove_segment(&permit, *base)?;
+        }
+        Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
+    }
 }
 
 /// What recovery has learned from the segments that it has passed so far.
 struct Recovery<'a> {
-    log: &'a Log,
+    writing: &'a Writing<'a, WriterState>,
     rows: &'a Rows,
     segments: Vec<Arc<Segment>>,
     epochs: Epochs,
@@ -126,7 +208,7 @@ impl Scanned {
 
 impl Recovery<'_> {
     fn scan(&mut self, base: i64, next: Option<i64>) -> io::Result<Scanned> {
-        let log = self.log;
+        let log = self.writing.log;
         let path = SegmentFile::Log.path(&log.directory(), base);
         let file = log.log_dir().volume.open_file(&path)?;
         let size = file.size()?;
@@ -139,7 +221,7 @@ impl Recovery<'_> {
         let start = row.map_or_else(|| Scan::of_empty(base), Scan::at);
         self.resumed_at.insert(base, start.end.position);
 
-        let verdict = judge(&map, start, next, log.evidence_after_crash(self.rows), |header| {
+        let verdict = judge(&map, start, next, self.writing.evidence_after_crash(self.rows), |header| {
             self.epochs.assign(header.partition_leader_epoch, header.base_offset);
         })?;
         let hole = verdict.holes.into_iter().find(|hole| hole.kind != HoleKind::Ambiguous);
@@ -149,7 +231,7 @@ impl Recovery<'_> {
     /// Completes the roll of a segment that the segment at `next` continues: cuts off its unused space, and
     /// writes its indexes and syncs it where that is needed.
     fn seal(&mut self, mut scanned: Scanned, next: i64) -> Result<(), FileError> {
-        let log = self.log;
+        let log = self.writing.log;
         let volume = &log.log_dir().volume;
         if !scanned.is_whole() {
             let file = volume.open_to_change(&scanned.path)?;
@@ -183,7 +265,7 @@ impl Recovery<'_> {
     /// Gives the log the recovered leader epochs, and updates `ketcd-segments`: removes the rows that the
     /// scans did not rely on, and adds the missing rows of sealed segments.
     fn finish(self, writer: Writer) -> io::Result<Opened> {
-        let log = self.log;
+        let log = self.writing.log;
         let has_row = self.has_resumed_at(&writer.end);
         log.change_epochs(|known| {
             *known = self.epochs;
@@ -199,70 +281,16 @@ impl Recovery<'_> {
                 None => true,
             }
         })?;
-        log.load_notes(kept.notes);
+        self.writing.load_notes(kept.notes);
 
         for (segment, end) in &self.unlisted {
-            if let Some(row) = segment.indexes.sums().and_then(|sums| log.row_of(end, sums)) {
+            if let Some(row) = segment.indexes.sums().and_then(|sums| self.writing.row_of(end, sums)) {
                 let aborted = self.rows.at(end.base_offset, end.position).and_then(|old| old.aborted);
                 log.list.append_row(&location, &Row { aborted, ..row })?;
             }
         }
         Ok(Opened { writer, segments: self.segments, has_row })
     }
-}
-
-/// Makes the `scanned` segment the active segment, and returns its writer. Removes the bytes after its intact
-/// batches, and the `later` segments. If records are damaged or missing and `options` does not accept that,
-/// it fails and changes nothing.
-fn end_log(
-    log: &Log,
-    scanned: Scanned,
-    later: &[i64],
-    options: RecoveryOptions,
-) -> Result<Writer, FileError> {
-    let Scanned { path, size, found, hole } = scanned;
-    let base = found.end.base_offset;
-    if !options.accepts_damage {
-        if let Some(hole) = hole {
-            return Err(log.error_of(hole, size, later)?.into());
-        }
-        log.check_end(found.end.offset)?;
-    }
-
-    let file = log.log_dir().volume.open_to_change(&path)?;
-    let has_rest = found.stopped_by.is_some() || !later.is_empty();
-    let permit = if has_rest {
-        permit_for_rest(log, found.end.offset, options.accepts_damage)?
-    } else {
-        Permit::UNUSED
-    };
-
-    let position = u64::from(found.end.position);
-    if position < size {
-        if let Some(reason) = &found.stopped_by {
-            warn!(
-                partition = %log.partition(),
-                segment = base,
-                position,
-                bytes = size - position,
-                reason,
-                "incomplete batch at the end of the log is truncated"
-            );
-        }
-        if options.has_readers {
-            gate::overwrite(&permit, &file, position..size)?;
-        } else {
-            gate::cut_file(&permit, &file, position)?;
-        }
-    }
-
-    for later in later {
-        warn!(partition = %log.partition(), segment = later, "segment after the incomplete batch is removed");
-        remove_segment(log, &permit, *later)?;
-    }
-
-    let file_bytes = length_of(file.size()?);
-    Ok(writer_after(log, Arc::new(file), found, file_bytes))
 }
 
 /// Asks for the permit to remove everything after the intact batches, which end at the offset `end`.
@@ -274,18 +302,6 @@ fn permit_for_rest(log: &Log, end: i64, accepts_damage: bool) -> Result<Permit, 
         RemovalReason::IncompleteWrite { recovery_point }
     };
     log.permit(reason, end.max(log.log_start_offset().get())..UNKNOWN_END)
-}
-
-/// Removes the segments before `end`, which must not exceed the log start offset, and lists the directory
-/// again. Such segments remain if their deletion has failed, and a gap after them must not be taken for the
-/// end of the log.
-fn remove_deleted_segments(log: &Log, bases: &[i64], end: i64) -> Result<Listing, FileError> {
-    let permit = log.permit_before_start(end)?;
-    for base in bases.iter().take_while(|base| **base < end) {
-        info!(partition = %log.partition(), segment = base, "a segment before the start offset is removed");
-        remove_segment(log, &permit, *base)?;
-    }
-    Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
 }
 
 /// Limits the size of a segment's file to 32 bits. A position has 32 bits, so no batch can lie beyond that

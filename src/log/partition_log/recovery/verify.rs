@@ -61,14 +61,15 @@ impl Log {
     /// Removes the records from the offset `from` on, so that a follower fetches them again. Returns the new
     /// log end offset.
     pub fn cut_from(self: &Arc<Self>, from: Offset) -> MaybeFuture<Result<Offset, Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            log.writer(state)?;
+        self.submit_as(Work::Rewrite, move |writing| {
+            let log = writing.log;
+            writing.open()?;
             if from <= log.log_start_offset() {
-                log.restart_now(state, log.log_start_offset(), RemovalReason::Damage)?;
+                writing.restart_now(log.log_start_offset(), RemovalReason::Damage)?;
             } else {
-                log.truncate(state, from, RemovalReason::Damage)?;
+                writing.truncate(from, RemovalReason::Damage)?;
             }
-            log.forget_removed_file();
+            writing.forget_removed_file();
             Ok(log.log_end_offset())
         })
     }

@@ -17,7 +17,7 @@ use crate::error::{AppendError, Unusable};
 use crate::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::partition_log::Log;
 use crate::partition_log::writer::{AppendAttempt, AppendInfo, Writer};
-use crate::partition_log::writer_queue::{WriterGuard, WriterState};
+use crate::partition_log::writer_queue::{WriterGuard, WriterState, Writing};
 use crate::segment::step;
 
 /// After Linux has delayed a write, the log's writes run on a storage thread for this long.
@@ -97,20 +97,20 @@ impl Log {
             Some(Ok(batch)) => batch,
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
             None => {
-                let appended = self.submit_as(Work::Check, move |log, state| {
-                    let config = log.config();
+                let appended = self.submit_as(Work::Check, move |writing| {
+                    let config = writing.log.config();
                     let plain_bytes_max = validate::plain_bytes_max(&config);
                     let mut batch =
                         validate::check(&records, header, &config, options.origin, time, plain_bytes_max)?;
-                    log.append_blocking(state, &mut batch, leader_epoch, options, now)
+                    writing.append_blocking(&mut batch, leader_epoch, options, now)
                 });
                 return self.sync_if_required(appended, &config);
             }
         };
 
         let blocking_append = move |mut batch: ValidatedBatch| {
-            move |log: &Arc<Self>, state: &mut WriterState| {
-                log.append_blocking(state, &mut batch, leader_epoch, options, now)
+            move |writing: &mut Writing<'_, WriterState>| {
+                writing.append_blocking(&mut batch, leader_epoch, options, now)
             }
         };
         // Only a client's batch is written on this thread. Coordinators append under their own locks, which
@@ -121,27 +121,12 @@ impl Log {
         };
         drop(lock);
 
-        let outcome =
-            guard.with(|writer| writer.append(self, &mut batch, leader_epoch, options, now, &config));
+        let outcome = guard.with(|writing| writing.append(&mut batch, leader_epoch, options, now, &config));
         let Some(AppendAttempt::Done(result)) = outcome else {
             return self.sync_if_required(guard.continue_with(blocking_append(batch)), &config);
         };
-        self.release_and_extend(guard, &config);
+        guard.release_and_extend(&config);
         self.sync_if_required(MaybeFuture::Ready(result), &config)
-    }
-
-    /// Releases the writer after an append. If the active file is nearly full, a storage thread extends it
-    /// now, so that no append has to wait for that.
-    pub(super) fn release_and_extend(self: &Arc<Self>, mut guard: WriterGuard<'_>, config: &TopicConfig) {
-        let job = guard.with(|writer| {
-            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
-            is_due.then(|| extension_job(self, writer, config))
-        });
-        drop(guard);
-
-        if let Some(job) = job.flatten() {
-            self.log_dir().storage.run(Work::Extend, job);
-        }
     }
 
     /// Returns the guard that the next transactional batch of `producer` needs, once the transaction
@@ -158,42 +143,8 @@ impl Log {
         let needed = move |writer: &mut Writer| writer.producers.verification_guard(producer, epoch);
         match self.with_open_writer(needed) {
             Some(guard) => MaybeFuture::Ready(Ok(guard)),
-            None => self.submit(move |log, state| log.writer(state).map(needed)),
+            None => self.submit(move |writing| writing.open().map(|open| needed(open.writer))),
         }
-    }
-
-    /// Appends a validated batch, and makes room for it if needed. Only a thread that may wait for the disk
-    /// calls this.
-    fn append_blocking(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        batch: &mut ValidatedBatch,
-        epoch: LeaderEpoch,
-        options: AppendOptions,
-        now: Millis,
-    ) -> AppendResult {
-        let config = self.config();
-        let writer = self.writer(state)?;
-        let mut attempt = writer.append(self, batch, epoch, options, now, &config);
-        if matches!(attempt, AppendAttempt::NoRoom) {
-            batch.header.base_offset = writer.end.offset;
-            writer.make_room(self, &batch.header, batch.batch.len(), now, &config)?;
-            attempt = writer.append(self, batch, epoch, options, now, &config);
-        }
-        let AppendAttempt::Done(result) = attempt else {
-            // The batch does not fit into a new segment either.
-            return Err(AppendError::LargerThanSegment {
-                size_bytes: batch.batch.len(),
-                max_bytes: config.segment_bytes,
-            });
-        };
-
-        if config.flush_ack && result.is_ok() {
-            // Consumers get the records only after a sync. It is started here, because the client may be
-            // gone, and then nothing polls the result that would start it.
-            drop(self.flush());
-        }
-        result
     }
 
     /// Delays the result of the append `step` until its batch is synced, if `ketcd.flush=ack` or
@@ -248,26 +199,81 @@ impl Log {
     }
 }
 
-/// Returns a job that extends the active file before an append needs the space.
-fn extension_job(log: &Arc<Log>, writer: &Writer, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
-    let segment = Arc::clone(&writer.segment);
-    let position = writer.end.position;
-    let capacity = config.segment_bytes;
-    let log = Arc::clone(log);
-    let preallocate = config.preallocate;
+impl WriterGuard<'_> {
+    /// Releases the writer after an append. If the active file is nearly full, a storage thread extends it
+    /// now, so that no append has to wait for that.
+    pub(super) fn release_and_extend(mut self, config: &TopicConfig) {
+        let log = self.log;
+        let job = self.with(|writing| {
+            let writer = &writing.writer;
+            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
+            is_due.then(|| writing.extension_job(config))
+        });
+        drop(self);
 
-    move || {
-        let log_dir = log.log_dir();
-        if position > LARGE_BYTES && writes_wait_for_disk() {
-            log.note_delayed_writes();
+        if let Some(job) = job.flatten() {
+            log.log_dir().storage.run(Work::Extend, job);
         }
+    }
+}
 
-        // A full disk is reported by the append that needs the space, not here.
-        let free = log_dir.check_space(u64::from(step(position))).unwrap_or_default();
-        let capacity = if free > 0 { capacity } else { position };
-        let reserves = preallocate || free < SHORT_OF_SPACE_BYTES;
-        if let Err(error) = segment.extend(position, 0, capacity, reserves) {
-            debug!(%error, "a segment cannot be extended ahead of time");
+impl Writing<'_, WriterState> {
+    /// Appends a validated batch, and makes room for it if needed. Only a thread that may wait for the disk
+    /// calls this.
+    fn append_blocking(
+        &mut self,
+        batch: &mut ValidatedBatch,
+        epoch: LeaderEpoch,
+        options: AppendOptions,
+        now: Millis,
+    ) -> AppendResult {
+        let config = self.log.config();
+        let mut open = self.open()?;
+        let mut attempt = open.append(batch, epoch, options, now, &config);
+        if matches!(attempt, AppendAttempt::NoRoom) {
+            batch.header.base_offset = open.writer.end.offset;
+            open.make_room(&batch.header, batch.batch.len(), now, &config)?;
+            attempt = open.append(batch, epoch, options, now, &config);
+        }
+        let AppendAttempt::Done(result) = attempt else {
+            // The batch does not fit into a new segment either.
+            return Err(AppendError::LargerThanSegment {
+                size_bytes: batch.batch.len(),
+                max_bytes: config.segment_bytes,
+            });
+        };
+
+        if config.flush_ack && result.is_ok() {
+            // Consumers get the records only after a sync. It is started here, because the client may be
+            // gone, and then nothing polls the result that would start it.
+            drop(self.log.flush());
+        }
+        result
+    }
+}
+
+impl Writing<'_> {
+    /// Returns a job that extends the active file before an append needs the space.
+    fn extension_job(&self, config: &TopicConfig) -> impl FnOnce() + Send + use<> {
+        let segment = Arc::clone(&self.writer.segment);
+        let position = self.writer.end.position;
+        let capacity = config.segment_bytes;
+        let log = Arc::clone(self.log);
+        let preallocate = config.preallocate;
+
+        move || {
+            let log_dir = log.log_dir();
+            if position > LARGE_BYTES && writes_wait_for_disk() {
+                log.note_delayed_writes();
+            }
+
+            // A full disk is reported by the append that needs the space, not here.
+            let free = log_dir.check_space(u64::from(step(position))).unwrap_or_default();
+            let capacity = if free > 0 { capacity } else { position };
+            let reserves = preallocate || free < SHORT_OF_SPACE_BYTES;
+            if let Err(error) = segment.extend(position, 0, capacity, reserves) {
+                debug!(%error, "a segment cannot be extended ahead of time");
+            }
         }
     }
 }

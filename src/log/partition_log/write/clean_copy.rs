@@ -24,6 +24,7 @@ use crate::background::io_threads::Work;
 use crate::error::Unusable;
 use crate::format::offset;
 use crate::partition_log::Log;
+use crate::partition_log::writer_queue::Writing;
 use crate::segment::list::{CleanCopy, Rows};
 
 /// What a leader tells a follower about the compaction of its log. Either offset is 0 if the follower has
@@ -56,8 +57,9 @@ impl Log {
         leader: LeaderCompaction,
         unclean_epoch: Option<LeaderEpoch>,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            log.writer(state)?;
+        self.submit_as(Work::Rewrite, move |writing| {
+            let log = writing.log;
+            writing.open()?;
 
             let mut end = leader.cleaned_end.get();
             if log.log_start_offset() < log.log_end_offset() {
@@ -70,7 +72,7 @@ impl Log {
             let stored = log.list.store_removed_end(&log.location(), leader.removed_end.get(), |rows| {
                 rows.notes.clean_copy = clean_copy;
             });
-            log.load_changed_notes(stored)
+            writing.load_changed_notes(stored)
         })
     }
 
@@ -99,18 +101,6 @@ impl Log {
         self.undecided_since().map_or(self.log_end_offset(), offset).max(start)
     }
 
-    /// Whether appending records from the leader of `epoch` could make the note of the clean copy untrue,
-    /// because that leader has not said how far it has compacted.
-    pub(super) fn would_outdate_clean_copy(&self, epoch: LeaderEpoch) -> bool {
-        self.clean_copy()
-            .is_some_and(|copy| copy.leader_epoch != epoch.get() && self.log_end_offset().get() < copy.end)
-    }
-
-    /// Durably removes the note of the clean copy. The caller holds the writer of the open log.
-    pub(super) fn forget_clean_copy(&self) -> Result<(), Unusable> {
-        self.load_changed_notes(self.list.change(&self.location(), |rows| rows.notes.clean_copy = None))
-    }
-
     /// Returns how far the leaders had compacted their logs when this replica copied from them. Returns
     /// `None` if there is no such note, or if the log has not been opened yet.
     pub(crate) fn clean_copy(&self) -> Option<CleanCopy> {
@@ -120,10 +110,28 @@ impl Log {
     fn clean_copy_from(&self, epoch: LeaderEpoch) -> Option<CleanCopy> {
         self.clean_copy().filter(|copy| copy.leader_epoch == epoch.get())
     }
+}
+
+impl<W> Writing<'_, W> {
+    /// Whether appending records from the leader of `epoch` could make the note of the clean copy untrue,
+    /// because that leader has not said how far it has compacted.
+    pub(super) fn would_outdate_clean_copy(&self, epoch: LeaderEpoch) -> bool {
+        self.log.clean_copy().is_some_and(|copy| {
+            copy.leader_epoch != epoch.get() && self.log.log_end_offset().get() < copy.end
+        })
+    }
+
+    /// Durably removes the note of the clean copy. The log must be open.
+    pub(super) fn forget_clean_copy(&self) -> Result<(), Unusable> {
+        self.load_changed_notes(
+            self.log.list.change(&self.log.location(), |rows| rows.notes.clean_copy = None),
+        )
+    }
 
     /// Loads the notes of a `changed` list into memory, or reports the failed write to the log directory.
     fn load_changed_notes(&self, changed: io::Result<Rows>) -> Result<(), Unusable> {
-        let rows = changed.map_err(|error| self.log_dir().write_error("write of the segment list", error))?;
+        let rows =
+            changed.map_err(|error| self.log.log_dir().write_error("write of the segment list", error))?;
         self.load_notes(rows.notes);
         Ok(())
     }

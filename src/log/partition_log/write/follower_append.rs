@@ -15,8 +15,7 @@ use crate::format::empty::empty_batch;
 use crate::format::offset;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
-use crate::partition_log::writer::Writer;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::RemovalReason;
 use crate::segment::list::Notes;
 
@@ -65,35 +64,20 @@ impl Log {
         let mut incoming = Incoming::of(&records, current_epoch);
         let config = self.config_ref();
         let Some(mut guard) = self.try_take_writer() else {
-            return self.sync_if_required(
-                self.submit(move |log, state| incoming.write_all(log, state, now)),
-                &config,
-            );
+            return self
+                .sync_if_required(self.submit(move |writing| incoming.write_all(writing, now)), &config);
         };
         drop(lock);
 
-        let step = match guard.with(|writer| incoming.write_while_room(self, writer, &config, now)) {
+        let step = match guard.with(|writing| incoming.write_while_room(writing, &config, now)) {
             Some(Ok(true)) => {
-                self.release_and_extend(guard, &config);
+                guard.release_and_extend(&config);
                 MaybeFuture::Ready(Ok(()))
             }
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
-            Some(Ok(false)) | None => {
-                guard.continue_with(move |log, state| incoming.write_all(log, state, now))
-            }
+            Some(Ok(false)) | None => guard.continue_with(move |writing| incoming.write_all(writing, now)),
         };
         self.sync_if_required(step, &config)
-    }
-
-    /// Appends batches unchanged, with their offsets and epochs, for a caller that already holds the log's
-    /// writer in `state`. Waits for the disk.
-    pub(crate) fn append_here(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        records: Bytes,
-        epoch: LeaderEpoch,
-    ) -> Result<(), AppendError> {
-        Incoming::of(&records, epoch).write_all(self, state, self.log_dir().clock.latest_ms())
     }
 
     /// Raises the log start offset to `to`, but not beyond the high watermark. A follower does this to follow
@@ -109,7 +93,7 @@ impl Log {
         }
         // The offset is raised only in memory. Many logs may get here at once, and each write of the
         // checkpoint would take two syncs.
-        self.submit(move |log, state| log.begin_later(state, to, reason)).map(drop)
+        self.submit(move |writing| writing.begin_later(to, reason)).map(drop)
     }
 
     /// Returns the end offset that counts for the high watermark. That is the log end offset, or with
@@ -117,6 +101,68 @@ impl Log {
     pub fn durable_end_offset(&self) -> Offset {
         let end = self.log_end_offset();
         if self.config_ref().flush_ack { end.min(self.recovery_point()) } else { end }
+    }
+}
+
+impl Writing<'_, WriterState> {
+    /// Appends batches unchanged, with their offsets and epochs on this thread. Waits for the disk.
+    pub(crate) fn append_here(&mut self, records: Bytes, epoch: LeaderEpoch) -> Result<(), AppendError> {
+        let now = self.log.log_dir().clock.latest_ms();
+        Incoming::of(&records, epoch).write_all(self, now)
+    }
+
+    /// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
+    fn admit_offset(&mut self, header: &BatchHeader) -> Result<(), AppendError> {
+        let writer = self.open()?.writer;
+        let end = writer.end.offset;
+        let segment = writer.segment.base_offset();
+
+        if header.base_offset > end {
+            self.note_gap()?;
+            // A segment stores offsets relative to its base offset, in 32 bits (Kafka's
+            // `LogSegment.canConvertToRelativeOffset`).
+            if header.last_offset() - segment > i64::from(i32::MAX) {
+                self.begin_after_gap(header.base_offset)?;
+            }
+        } else if header.base_offset < end {
+            let is_empty = self.log.log_start_offset().get() == end;
+            if !is_empty || header.last_offset() < end {
+                let expected = offset(end);
+                let got = offset(header.base_offset);
+                return Err(AppendError::NotContiguous { expected, got });
+            }
+            self.begin_within(header.base_offset)?;
+        }
+        Ok(())
+    }
+
+    /// Durably records that this log may have gaps in its offsets, by giving it an entry in the cleaner's
+    /// checkpoint. Otherwise recovery would treat a gap as damage.
+    fn note_gap(&self) -> Result<(), AppendError> {
+        let log = self.log;
+        if log.cleaned_offset().is_none() {
+            let partition = log.partition().clone();
+            let start = log.log_start_offset().get();
+            self.append_notes(Notes { cleaned: Some(start), ..Notes::default() });
+            log.log_dir().store(Checkpoint::Cleaner, move |offsets| {
+                offsets.entry(partition.clone()).or_insert(start);
+            })?;
+        }
+        Ok(())
+    }
+}
+
+impl Writing<'_> {
+    /// Writes one of the leader's batches, which must fit into the active segment.
+    fn write_unchanged(
+        &mut self,
+        header: &BatchHeader,
+        bytes: &Bytes,
+        config: &TopicConfig,
+    ) -> Result<(), AppendError> {
+        debug_assert!(bytes.len() >= BATCH_HEADER_BYTES, "a parsed batch has a whole header");
+        let (head, body) = bytes.split_at(BATCH_HEADER_BYTES.min(bytes.len()));
+        self.write(header, head, body, config)
     }
 }
 
@@ -147,32 +193,32 @@ impl Incoming {
     /// must do the rest.
     fn write_while_room(
         &mut self,
-        log: &Arc<Log>,
-        writer: &mut Writer,
+        writing: &mut Writing<'_>,
         config: &TopicConfig,
         now: Millis,
     ) -> Result<bool, AppendError> {
-        if log.would_outdate_clean_copy(self.current_epoch) {
+        if writing.would_outdate_clean_copy(self.current_epoch) {
             return Ok(false);
         }
 
         while let Some((header, bytes)) = self.batches.front() {
-            let continues = header.base_offset == writer.end.offset;
-            if !continues || !writer.has_room(header, bytes.len(), now, config) {
+            let continues = header.base_offset == writing.writer.end.offset;
+            if !continues || !writing.writer.has_room(header, bytes.len(), now, config) {
                 return Ok(false);
             }
-            self.check_epoch(log, header)?;
-            write(log, writer, header, bytes, config)?;
+            self.check_epoch(writing.log, header)?;
+            writing.write_unchanged(header, bytes, config)?;
             self.batches.pop_front();
         }
         self.first_error.take().map_or(Ok(true), Err)
     }
 
     /// Appends the remaining batches. May wait for the disk.
-    fn write_all(mut self, log: &Arc<Log>, state: &mut WriterState, now: Millis) -> Result<(), AppendError> {
+    fn write_all(mut self, writing: &mut Writing<'_, WriterState>, now: Millis) -> Result<(), AppendError> {
+        let log = writing.log;
         let config = log.config();
         let knew_end = log.is_recovered();
-        let end = log.writer(state)?.end.offset;
+        let end = writing.open()?.writer.end.offset;
         if !knew_end
             && let Some((first, _)) = self.batches.front()
             && first.base_offset != end
@@ -184,17 +230,17 @@ impl Incoming {
             return Err(AppendError::NotContiguous { expected, got });
         }
 
-        if log.would_outdate_clean_copy(self.current_epoch) {
-            log.forget_clean_copy()?;
+        if writing.would_outdate_clean_copy(self.current_epoch) {
+            writing.forget_clean_copy()?;
         }
 
         while let Some((header, bytes)) = self.batches.pop_front() {
             self.check_epoch(log, &header)?;
             let (header, bytes) = from_log_end(header, bytes, log.log_end_offset().get());
-            admit_offset(log, state, &header)?;
-            let writer = log.writer(state)?;
-            writer.make_room(log, &header, bytes.len(), now, &config)?;
-            write(log, writer, &header, &bytes, &config)?;
+            writing.admit_offset(&header)?;
+            let mut open = writing.open()?;
+            open.make_room(&header, bytes.len(), now, &config)?;
+            open.write_unchanged(&header, &bytes, &config)?;
         }
         self.first_error.map_or(Ok(()), Err)
     }
@@ -207,18 +253,6 @@ impl Incoming {
         }
         Ok(())
     }
-}
-
-fn write(
-    log: &Arc<Log>,
-    writer: &mut Writer,
-    header: &BatchHeader,
-    bytes: &Bytes,
-    config: &TopicConfig,
-) -> Result<(), AppendError> {
-    debug_assert!(bytes.len() >= BATCH_HEADER_BYTES, "a parsed batch has a whole header");
-    let (head, body) = bytes.split_at(BATCH_HEADER_BYTES.min(bytes.len()));
-    writer.write(log, header, head, body, config)
 }
 
 /// Shortens an empty batch that begins before the log's `end` and reaches beyond it, so that it begins at
@@ -236,43 +270,4 @@ fn from_log_end(header: BatchHeader, bytes: Bytes, end: i64) -> (BatchHeader, By
     let rest = empty_batch(end, header.next_offset(), header.partition_leader_epoch);
     let header = BatchHeader::parse(&rest).expect("the last offsets of a valid batch make a valid batch");
     (header, rest.into())
-}
-
-/// Prepares the log for a batch that does not begin at the log's end, or refuses the batch.
-fn admit_offset(log: &Arc<Log>, state: &mut WriterState, header: &BatchHeader) -> Result<(), AppendError> {
-    let writer = log.writer(state)?;
-    let end = writer.end.offset;
-    let segment = writer.segment.base_offset();
-
-    if header.base_offset > end {
-        note_gap(log)?;
-        // A segment stores offsets relative to its base offset, in 32 bits (Kafka's
-        // `LogSegment.canConvertToRelativeOffset`).
-        if header.last_offset() - segment > i64::from(i32::MAX) {
-            log.begin_after_gap(state, header.base_offset)?;
-        }
-    } else if header.base_offset < end {
-        let is_empty = log.log_start_offset().get() == end;
-        if !is_empty || header.last_offset() < end {
-            let expected = offset(end);
-            let got = offset(header.base_offset);
-            return Err(AppendError::NotContiguous { expected, got });
-        }
-        log.begin_within(state, header.base_offset)?;
-    }
-    Ok(())
-}
-
-/// Durably records that this log may have gaps in its offsets, by giving it an entry in the cleaner's
-/// checkpoint. Otherwise recovery would treat a gap as damage.
-fn note_gap(log: &Log) -> Result<(), AppendError> {
-    if log.cleaned_offset().is_none() {
-        let partition = log.partition().clone();
-        let start = log.log_start_offset().get();
-        log.append_notes(Notes { cleaned: Some(start), ..Notes::default() });
-        log.log_dir().store(Checkpoint::Cleaner, move |offsets| {
-            offsets.entry(partition.clone()).or_insert(start);
-        })?;
-    }
-    Ok(())
 }

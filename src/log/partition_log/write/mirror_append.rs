@@ -19,8 +19,8 @@ use crate::append_options::{AppendOptions, Origin};
 use crate::error::AppendError;
 use crate::format::offset;
 use crate::partition_log::Log;
-use crate::partition_log::writer::{AppendInfo, Writer};
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer::AppendInfo;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 
 /// A storage thread checks and writes more bytes than this, because they may be thousands of batches.
 const QUICK_BYTES_MAX: usize = 256 << 10;
@@ -52,24 +52,22 @@ impl Log {
 
         let guard = if is_quick { self.try_take_writer() } else { None };
         let Some(mut guard) = guard else {
-            return self.sync_if_required(self.submit(move |log, state| copy.append(log, state)), &config);
+            return self.sync_if_required(self.submit(move |writing| copy.append(writing)), &config);
         };
         drop(lock);
 
-        let begun = guard.with(|writer| {
-            let info = copy.admit(self, writer)?;
-            copy.write_while_room(self, writer, &config).map(|()| info)
+        let begun = guard.with(|writing| {
+            let info = copy.admit(writing)?;
+            copy.write_while_room(writing, &config).map(|()| info)
         });
         let appended = match begun {
             Some(Ok(info)) if copy.rest.is_empty() => {
-                self.release_and_extend(guard, &config);
+                guard.release_and_extend(&config);
                 MaybeFuture::Ready(Ok(info))
             }
-            Some(Ok(info)) => {
-                guard.continue_with(move |log, state| copy.write_all(log, state).map(|()| info))
-            }
+            Some(Ok(info)) => guard.continue_with(move |writing| copy.write_all(writing).map(|()| info)),
             Some(Err(error)) => return MaybeFuture::Ready(Err(error)),
-            None => guard.continue_with(move |log, state| copy.append(log, state)),
+            None => guard.continue_with(move |writing| copy.append(writing)),
         };
         self.sync_if_required(appended, &config)
     }
@@ -84,13 +82,14 @@ struct SourceBatches {
 
 impl SourceBatches {
     /// Checks and writes all batches. May wait for the disk.
-    fn append(self, log: &Arc<Log>, state: &mut WriterState) -> AppendResult {
-        let info = self.admit(log, log.writer(state)?)?;
-        self.write_all(log, state).map(|()| info)
+    fn append(self, writing: &mut Writing<'_, WriterState>) -> AppendResult {
+        let info = self.admit(&writing.open()?)?;
+        self.write_all(writing).map(|()| info)
     }
 
     /// Checks all batches, and returns where they will be in the log.
-    fn admit(&self, log: &Log, writer: &Writer) -> AppendResult {
+    fn admit(&self, writing: &Writing<'_>) -> AppendResult {
+        let log = writing.log;
         // The writer is held, so no batch of the source can follow the first append after the promotion.
         let config = log.config_ref();
         if !config.is_mirror {
@@ -100,7 +99,7 @@ impl SourceBatches {
             return Err(AppendError::StaleLeaderEpoch { latest, got: self.epoch });
         }
 
-        let log_end = offset(writer.end.offset);
+        let log_end = offset(writing.writer.end.offset);
         let mut next = log_end;
         for item in batch::split(&self.rest) {
             let (header, bytes) = item.map_err(AppendError::Corrupt)?;
@@ -127,30 +126,29 @@ impl SourceBatches {
     /// Writes batches for as long as that needs no wait for the disk.
     fn write_while_room(
         &mut self,
-        log: &Arc<Log>,
-        writer: &mut Writer,
+        writing: &mut Writing<'_>,
         config: &TopicConfig,
     ) -> Result<(), AppendError> {
         while let Some(header) = self.next_header()
-            && writer.has_room(&header, header.size_bytes(), self.now, config)
+            && writing.writer.has_room(&header, header.size_bytes(), self.now, config)
         {
-            self.write_next(log, writer, &header, config)?;
+            self.write_next(writing, &header, config)?;
         }
         Ok(())
     }
 
     /// Writes the remaining batches. May wait for the disk.
-    fn write_all(mut self, log: &Arc<Log>, state: &mut WriterState) -> Result<(), AppendError> {
-        let config = log.config();
-        let writer = log.writer(state)?;
+    fn write_all(mut self, writing: &mut Writing<'_, WriterState>) -> Result<(), AppendError> {
+        let config = writing.log.config();
+        let mut open = writing.open()?;
         while let Some(header) = self.next_header() {
-            writer.make_room(log, &header, header.size_bytes(), self.now, &config)?;
-            self.write_next(log, writer, &header, &config)?;
+            open.make_room(&header, header.size_bytes(), self.now, &config)?;
+            self.write_next(&mut open, &header, &config)?;
         }
 
         if config.flush_ack {
             // The client may be gone, and then nothing polls the result that would start the sync.
-            drop(log.flush());
+            drop(writing.log.flush());
         }
         Ok(())
     }
@@ -163,13 +161,12 @@ impl SourceBatches {
 
     fn write_next(
         &mut self,
-        log: &Arc<Log>,
-        writer: &mut Writer,
+        writing: &mut Writing<'_>,
         header: &BatchHeader,
         config: &TopicConfig,
     ) -> Result<(), AppendError> {
         let body = self.rest.get(BATCH_HEADER_BYTES..header.size_bytes()).unwrap_or_default();
-        writer.write(log, header, &header.to_bytes(), body, config)?;
+        writing.write(header, &header.to_bytes(), body, config)?;
         self.rest.advance(header.size_bytes());
         Ok(())
     }

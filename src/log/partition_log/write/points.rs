@@ -16,7 +16,7 @@ use crate::format::file_names::SegmentFile;
 use crate::partition_log::Log;
 use crate::partition_log::failing::Attempt;
 use crate::partition_log::writer::Writer;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::Writing;
 use crate::producers::snapshot;
 use crate::segment::Segment;
 use crate::segment::index::FilesGuard;
@@ -41,67 +41,79 @@ impl Writer {
         self.end.position >= self.next_point
     }
 
-    /// Lets a storage thread write the new index entries, and a point if a point is due. Does nothing while
-    /// the previous such job is still running, because a later append calls this again.
-    #[cold]
-    pub fn store_in_background(&mut self, log: &Arc<Log>) {
-        let Some(job) = self.background_job.begin() else { return };
-        if !self.is_point_due() || self.producers.len() <= QUICK_SNAPSHOT_PRODUCERS {
-            return self.capture_and_store(log, job);
-        }
-
-        log.enqueue(Work::Append, move |log, state| {
-            if let WriterState::Open(writer) = state {
-                writer.capture_and_store(log, job);
-            }
-        });
-    }
-
-    fn capture_and_store(&mut self, log: &Arc<Log>, job: impl Send + 'static) {
-        let point = self.is_point_due().then(|| self.capture_point(log));
-        let segment = Arc::clone(&self.segment);
-        let owner = Arc::clone(log);
-        log.log_dir().storage.run(Work::Index, move || {
-            owner.report_point(owner.store_if_active(&segment, point));
-            drop(job);
-        });
-    }
-
-    /// Writes a point at the log's end. Waits for the disk.
-    pub fn write_point(&mut self, log: &Log) -> io::Result<()> {
-        let point = self.capture_point(log);
-        let files = self.segment.indexes.lock_files().ok_or(io::ErrorKind::NotFound)?;
-        log.store_point(&files, &self.segment, &point)
-    }
-
-    /// Writes a point again after the write of a point has failed. Waits for the disk. Fails while a storage
-    /// thread is writing another point.
-    pub fn repeat_point(&mut self, log: &Log) -> Result<(), Unusable> {
-        // ORDER: no background job may be running. If its earlier point were written after this point, it
-        // would shorten the `.txnindex`.
-        let Some(_job) = self.background_job.begin() else {
-            return Err(Unusable::Io(Arc::new(io::ErrorKind::ResourceBusy.into())));
-        };
-        self.write_point(log).map_err(|error| log.point_failed(error))
-    }
-
     /// Ensures that no captured point is written any more, because the records are about to change. Waits for
     /// a point that is being written. The segment takes no more appends afterwards.
     pub fn cancel_points(&self) {
         self.segment.end_extensions();
         drop(self.segment.indexes.lock_files());
     }
+}
 
-    fn capture_point(&mut self, log: &Log) -> Point {
-        let log_dir = log.log_dir();
-        let snapshot = snapshot::encode(&self.producers, log_dir.clock.latest_ms());
+impl Writing<'_> {
+    /// Lets a storage thread write the new index entries, and a point if a point is due. Does nothing while
+    /// the previous such job is still running, because a later append calls this again.
+    #[cold]
+    pub fn store_in_background(&mut self) {
+        let Some(job) = self.writer.background_job.begin() else { return };
+        if !self.writer.is_point_due() || self.writer.producers.len() <= QUICK_SNAPSHOT_PRODUCERS {
+            return self.capture_and_store(job);
+        }
+
+        self.log.enqueue(Work::Append, move |writing| {
+            if let Some(mut open) = writing.if_open() {
+                open.capture_and_store(job);
+            }
+        });
+    }
+
+    fn capture_and_store(&mut self, job: impl Send + 'static) {
+        let point = self.writer.is_point_due().then(|| self.capture_point());
+        let segment = Arc::clone(&self.writer.segment);
+        let owner = Arc::clone(self.log);
+        self.log.log_dir().storage.run(Work::Index, move || {
+            owner.report_point(owner.store_if_active(&segment, point));
+            drop(job);
+        });
+    }
+
+    /// Writes a point at the log's end. Waits for the disk.
+    pub fn write_point(&mut self) -> io::Result<()> {
+        let point = self.capture_point();
+        let files = self.writer.segment.indexes.lock_files().ok_or(io::ErrorKind::NotFound)?;
+        self.log.store_point(&files, &self.writer.segment, &point)
+    }
+
+    /// Writes a point again after the write of a point has failed. Waits for the disk. Fails while a storage
+    /// thread is writing another point.
+    pub fn repeat_point(&mut self) -> Result<(), Unusable> {
+        // ORDER: no background job may be running. If its earlier point were written after this point, it
+        // would shorten the `.txnindex`.
+        let Some(_job) = self.writer.background_job.begin() else {
+            return Err(Unusable::Io(Arc::new(io::ErrorKind::ResourceBusy.into())));
+        };
+        self.write_point().map_err(|error| self.log.point_failed(error))
+    }
+
+    fn capture_point(&mut self) -> Point {
+        let log_dir = self.log.log_dir();
+        let snapshot = snapshot::encode(&self.writer.producers, log_dir.clock.latest_ms());
         let least = u32::try_from(snapshot.len() * RECORDS_PER_SNAPSHOT).unwrap_or(u32::MAX);
-        self.next_point = self.end.position.saturating_add(log_dir.options.point_interval_bytes.max(least));
+        self.writer.next_point =
+            self.writer.end.position.saturating_add(log_dir.options.point_interval_bytes.max(least));
 
-        self.segment.set_listed_end(self.end);
-        let aborted = self.segment.aborted_sum();
-        let row = self.segment.indexes.sums().and_then(|sums| log.row_of(&self.end, sums));
-        Point { offset: self.end.offset, snapshot, row: row.map(|row| Row { aborted, ..row }) }
+        self.writer.segment.set_listed_end(self.writer.end);
+        let aborted = self.writer.segment.aborted_sum();
+        let row = self.writer.segment.indexes.sums().and_then(|sums| self.row_of(&self.writer.end, sums));
+        Point { offset: self.writer.end.offset, snapshot, row: row.map(|row| Row { aborted, ..row }) }
+    }
+}
+
+impl<W> Writing<'_, W> {
+    /// Appends notes to `ketcd-segments` without a sync. They only help to recognize damage, so the log goes
+    /// on if the write fails.
+    pub(crate) fn append_notes(&self, notes: Notes) {
+        let log = self.log;
+        log.report_optional(log.list.append_notes(&log.location(), notes));
     }
 }
 
@@ -132,12 +144,6 @@ impl Log {
                 "indexes cannot be written: a recovery of this log takes longer"
             );
         }
-    }
-
-    /// Appends notes to `ketcd-segments` without a sync. They only help to recognize damage, so the log goes
-    /// on if the write fails.
-    pub(crate) fn append_notes(&self, notes: Notes) {
-        self.report_optional(self.list.append_notes(&self.location(), notes));
     }
 
     fn store_if_active(&self, segment: &Segment, point: Option<Point>) -> io::Result<()> {

@@ -17,8 +17,7 @@ use crate::format::file_names::SegmentFile;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
 use crate::partition_log::first_offset;
-use crate::partition_log::recovery::open::remove_files;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
 use crate::segment::list::Notes;
@@ -35,7 +34,7 @@ impl Log {
     /// Deletes the whole segments that the topic's retention no longer keeps at the wall-clock time `now`.
     /// Returns the number of deleted segments.
     pub fn apply_retention(self: &Arc<Self>, now: Millis) -> MaybeFuture<Result<usize, Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| log.retain(state, now))
+        self.submit_as(Work::Rewrite, move |writing| writing.retain(now))
     }
 
     /// Deletes the records before the offset `before`. The log start offset moves immediately, and
@@ -57,19 +56,20 @@ impl Log {
         }
 
         let reason = RemovalReason::DeleteRecords { who: who.to_owned() };
-        let raised = self.submit(move |log, state| {
-            log.writer(state)?;
+        let raised = self.submit(move |writing| {
+            let log = writing.log;
+            writing.open()?;
             if before > log.high_watermark() {
                 let start = log.log_start_offset();
                 let end = log.high_watermark();
                 return Err(ReadError::OffsetOutOfRange { offset: before.get(), start, end });
             }
             if before > log.log_start_offset() {
-                log.begin_later(state, before, reason)?;
+                writing.begin_later(before, reason)?;
             }
             // The offset is stored even if this request did not raise it, because an earlier request may have
             // raised it and may still be waiting for the disk.
-            Ok((log.log_start_offset(), log.store_log_start()))
+            Ok((log.log_start_offset(), writing.store_log_start()))
         });
 
         MaybeFuture::Pending(Box::pin(async move {
@@ -79,47 +79,6 @@ impl Log {
                 Err(error) => Err(error.into()),
             }
         }))
-    }
-
-    /// Stores the log start offset in its checkpoint. Logs that ask at the same time share one write.
-    fn store_log_start(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        let log = Arc::clone(self);
-        let directory_id = self.directory_id();
-        self.log_dir().store_soon(Checkpoint::LogStart, move |offsets| {
-            // A log that has moved has taken its offset to the new directory. The offset is read only now,
-            // because the log may have restarted at another offset since the call.
-            if log.directory_id() == directory_id && !log.is_removed() {
-                offsets.insert(log.partition().clone(), log.log_start_offset().get());
-            }
-        })
-    }
-
-    /// Raises the log start offset to `start` without waiting for a sync. Housekeeping later writes the start
-    /// offsets of all logs in one checkpoint.
-    pub(crate) fn begin_later(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        start: Offset,
-        reason: RemovalReason,
-    ) -> Result<(), Unusable> {
-        self.writer(state)?;
-        let is_follower = matches!(reason, RemovalReason::LeaderStart { .. });
-        let permit = self.permit(reason, self.log_start_offset().get()..start.get())?;
-        self.set_log_start(&permit, start.get());
-        self.append_notes(Notes { log_start: Some(self.log_start_offset().get()), ..Notes::default() });
-        self.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
-        if self.config_ref().remote_storage_enable {
-            // A tiered log may be on a small disk, so its segments are deleted at once. After a failure, the
-            // next retention check tries again.
-            let _ = self.retain(state, self.log_dir().clock.earliest_ms());
-
-            // Only the leader rolls segments in order to upload them. Without this roll, a follower's active
-            // segment would keep its evicted records until the segment is full.
-            if is_follower && self.begins_in_active_segment() {
-                self.writer(state)?.roll(self, &self.config())?;
-            }
-        }
-        Ok(())
     }
 
     /// Whether the first segment has records before the log start offset.
@@ -145,14 +104,8 @@ impl Log {
         let has_one = self.segments().is_some_and(|all| all.first().is_some_and(is_deleted));
         if has_one || self.has_deleted_segments() {
             // After a failure, the next round of housekeeping tries again.
-            drop(self.submit_as(Work::Rewrite, Self::delete_segments_before_start));
+            drop(self.submit_as(Work::Rewrite, |writing| writing.delete_segments_before_start()));
         }
-    }
-
-    fn begins_in_active_segment(&self) -> bool {
-        let segments = self.segments_ref();
-        let active = segments.as_ref().and_then(|all| all.last());
-        active.is_some_and(|active| active.base_offset() < self.log_start_offset().get())
     }
 
     /// Whether the log is open and still has a sealed segment that lies wholly before the log start offset.
@@ -178,154 +131,6 @@ impl Log {
         self.is_recovered()
             && (self.has_deleted_segments()
                 || (applies_retention(&config) && has_records && (is_too_large || is_too_old)))
-    }
-
-    /// Remembers the first segment's largest timestamp, so that [`Log::is_retention_due`] need not read a
-    /// file. Waits for the disk.
-    pub(crate) fn note_first_timestamp(&self) {
-        let first = self.segments().and_then(|all| all.first().cloned());
-        // An empty segment may get records later, and an unreadable segment may become readable. Both get
-        // `Millis::MIN`, so that every retention check looks at them again.
-        let first = first.filter(|first| first.size_bytes() > 0).map(|first| self.last_written_of(&first));
-        let first = first.filter(|first| *first != Millis::MAX);
-        self.first_largest_timestamp.store(first.unwrap_or(Millis::MIN), Ordering::Relaxed);
-    }
-
-    fn retain(self: &Arc<Self>, state: &mut WriterState, now: Millis) -> Result<usize, Unusable> {
-        let deleted = self.delete_segments(state, &self.config(), now);
-        if let Err(error) = &deleted {
-            warn!(partition = %self.partition(), %error, "old segments cannot be deleted");
-        }
-        self.note_first_timestamp();
-        deleted
-    }
-
-    /// Deletes only the segments before the log start offset. Unlike retention, this needs no settings that
-    /// etcd has confirmed (rule S16).
-    pub(crate) fn delete_segments_before_start(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-    ) -> Result<usize, Unusable> {
-        let unlimited =
-            TopicConfig { retention_ms: None, retention_bytes: None, ..TopicConfig::clone(&self.config()) };
-        self.delete_segments(state, &unlimited, Millis::MIN)
-    }
-
-    fn delete_segments(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        config: &TopicConfig,
-        now: Millis,
-    ) -> Result<usize, Unusable> {
-        let writer = self.writer(state)?;
-        let segments = self.open_segments();
-        let count = self.deletable(&segments, config, now);
-        if count == 0 {
-            return Ok(0);
-        }
-        // If the active segment is deleted too, the log first needs a new active segment, as in Kafka's
-        // `UnifiedLog.deleteSegments`. If that roll fails, the other segments are still deleted, which may
-        // free the space or the inode that the roll needs.
-        let rolled = if count == segments.len() { writer.roll(self, config) } else { Ok(()) };
-        if rolled.is_err() && (count == 1 || self.log_dir().check().is_err()) {
-            return rolled.map(|()| 0);
-        }
-        let segments = self.open_segments();
-        let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
-        let start = first_offset(kept).get();
-        debug_assert!(start <= self.high_watermark().get(), "retention removes uncommitted records");
-        let permit =
-            self.permit(self.reason_to_delete(deleted, config, now), self.log_start_offset().get()..start)?;
-
-        // ORDER: readers stop finding the segments before their files are removed.
-        self.set_log_start(&permit, start);
-        self.set_segments(Some(kept.to_vec()));
-        self.change_epochs(|epochs| epochs.truncate_from_start(self.log_start_offset().get()));
-        let [records, indexes @ ..] = SegmentFile::ALL;
-        for (at, segment) in deleted.iter().enumerate() {
-            if let Err(error) = remove_files(self, &permit, segment.base_offset(), &[records]) {
-                // The segment returns to the log, so that the next check begins with it. If later segments
-                // were removed instead, this file would lie before a gap, and would look like the end of the
-                // log after a crash.
-                self.set_segments(Some(segments.iter().skip(at).cloned().collect()));
-                return Err(self.log_dir().write_error("deletion of a segment", error));
-            }
-            self.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
-            if let Err(error) = remove_files(self, &permit, segment.base_offset(), &indexes) {
-                warn!(
-                    partition = %self.partition(),
-                    %error,
-                    "an index of a deleted segment cannot be removed"
-                );
-            }
-        }
-        self.report_optional(self.list.remove_old_points(
-            &self.location(),
-            kept,
-            self.high_watermark().get(),
-        ));
-        rolled.map(|()| deleted.len())
-    }
-
-    fn reason_to_delete(&self, deleted: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> RemovalReason {
-        let start = self.log_start_offset().get();
-        let with_records =
-            deleted.iter().filter(|segment| segment.size_bytes() > 0 && segment.end_offset() > start);
-        match with_records.map(|segment| self.last_written_of(segment)).max() {
-            Some(newest) => {
-                RemovalReason::of_retention(config, now.saturating_sub(newest), self.size_bytes())
-            }
-            None => RemovalReason::Unused,
-        }
-    }
-
-    /// Returns how many segments at the beginning of the log may be deleted, as in Kafka's
-    /// `UnifiedLog.deleteOldSegments`.
-    fn deletable(&self, segments: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> usize {
-        let start = self.log_start_offset().get();
-        let high_watermark = self.high_watermark().get();
-        let excess = config.retention_bytes.map_or(0, |most| self.size_bytes().saturating_sub(most));
-        let mut excess = if applies_retention(config) { excess } else { 0 };
-
-        // Unless space is scarce, the active segment stays even if all its records are deleted, as in Kafka.
-        let is_space_scarce = config.remote_storage_enable || self.log_dir().is_full();
-
-        // Records that damage has destroyed have no age, and other replicas may still have them. So a segment
-        // with holes is deleted only together with a later segment that has records.
-        let lacks_records = |segment: &Segment| segment.has_holes() && segment.end_offset() > start;
-        let mut count = 0;
-        for (at, segment) in segments.iter().enumerate() {
-            let size = u64::from(segment.size_bytes());
-            let is_active = at + 1 == segments.len();
-            if size == 0 && lacks_records(segment) {
-                continue;
-            }
-            // A segment that compaction emptied has no records to keep.
-            let is_hollow = size == 0 && !is_active && applies_retention(config);
-            if (size == 0 && !is_hollow) || segment.end_offset() > high_watermark {
-                break;
-            }
-
-            let before_start = (!is_active || is_space_scarce) && segment.end_offset() <= start;
-            let too_large = excess > 0 && excess >= size;
-            if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
-                break;
-            }
-            excess = excess.saturating_sub(size);
-            if !lacks_records(segment) && (size > 0 || count == at) {
-                count = at + 1;
-            }
-        }
-
-        count
-    }
-
-    fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
-        let Some(retention_ms) = config.retention_ms else { return false };
-        let is_old = |written: Millis| now.saturating_sub(written) > retention_ms;
-        applies_retention(config)
-            && is_old(self.last_written_of(segment))
-            && is_old(self.confirm_last_written(segment))
     }
 
     /// Returns the time from which a segment ages, after confirming it with the segment's last batches if
@@ -399,6 +204,196 @@ impl Log {
             Some(last.map_or(-1, |entry| entry.timestamp))
         });
         timestamp.inspect(|timestamp| segment.set_largest_timestamp(*timestamp)).unwrap_or(Millis::MAX)
+    }
+}
+
+impl Writing<'_, WriterState> {
+    /// Raises the log start offset to `start` without waiting for a sync. Housekeeping later writes the start
+    /// offsets of all logs in one checkpoint.
+    pub(crate) fn begin_later(&mut self, start: Offset, reason: RemovalReason) -> Result<(), Unusable> {
+        let log = self.log;
+        self.open()?;
+        let is_follower = matches!(reason, RemovalReason::LeaderStart { .. });
+        let permit = log.permit(reason, log.log_start_offset().get()..start.get())?;
+        self.set_log_start(&permit, start.get());
+        self.append_notes(Notes { log_start: Some(log.log_start_offset().get()), ..Notes::default() });
+        log.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
+        if log.config_ref().remote_storage_enable {
+            // A tiered log may be on a small disk, so its segments are deleted at once. After a failure, the
+            // next retention check tries again.
+            let _ = self.retain(log.log_dir().clock.earliest_ms());
+
+            // Only the leader rolls segments in order to upload them. Without this roll, a follower's active
+            // segment would keep its evicted records until the segment is full.
+            if is_follower && self.begins_in_active_segment() {
+                self.open()?.roll(&log.config())?;
+            }
+        }
+        Ok(())
+    }
+
+    /// Stores the log start offset in its checkpoint. Logs that ask at the same time share one write.
+    fn store_log_start(&self) -> MaybeFuture<Result<(), Unusable>> {
+        let log = Arc::clone(self.log);
+        let directory_id = self.log.directory_id();
+        self.log.log_dir().store_soon(Checkpoint::LogStart, move |offsets| {
+            // A log that has moved has taken its offset to the new directory. The offset is read only now,
+            // because the log may have restarted at another offset since the call.
+            if log.directory_id() == directory_id && !log.is_removed() {
+                offsets.insert(log.partition().clone(), log.log_start_offset().get());
+            }
+        })
+    }
+
+    fn begins_in_active_segment(&self) -> bool {
+        let segments = self.log.segments_ref();
+        let active = segments.as_ref().and_then(|all| all.last());
+        active.is_some_and(|active| active.base_offset() < self.log.log_start_offset().get())
+    }
+
+    /// Remembers the first segment's largest timestamp, so that [`Log::is_retention_due`] need not read a
+    /// file. Waits for the disk.
+    pub(crate) fn note_first_timestamp(&self) {
+        let log = self.log;
+        let first = log.segments().and_then(|all| all.first().cloned());
+        // An empty segment may get records later, and an unreadable segment may become readable. Both get
+        // `Millis::MIN`, so that every retention check looks at them again.
+        let first = first.filter(|first| first.size_bytes() > 0).map(|first| log.last_written_of(&first));
+        let first = first.filter(|first| *first != Millis::MAX);
+        log.first_largest_timestamp.store(first.unwrap_or(Millis::MIN), Ordering::Relaxed);
+    }
+
+    /// Applies the topic's retention at the time `now`, and returns the number of deleted segments.
+    fn retain(&mut self, now: Millis) -> Result<usize, Unusable> {
+        let config = self.log.config();
+        let deleted = self.open().and_then(|mut open| open.delete_segments(&config, now));
+        if let Err(error) = &deleted {
+            warn!(partition = %self.log.partition(), %error, "old segments cannot be deleted");
+        }
+        self.note_first_timestamp();
+        deleted
+    }
+
+    /// Deletes only the segments before the log start offset. Unlike retention, this needs no settings that
+    /// etcd has confirmed (rule S16).
+    pub(crate) fn delete_segments_before_start(&mut self) -> Result<usize, Unusable> {
+        let unlimited = TopicConfig {
+            retention_ms: None,
+            retention_bytes: None,
+            ..TopicConfig::clone(&self.log.config())
+        };
+        self.open()?.delete_segments(&unlimited, Millis::MIN)
+    }
+}
+
+impl Writing<'_> {
+    /// Deletes the segments that the retention of `config` no longer keeps, and returns their number.
+    fn delete_segments(&mut self, config: &TopicConfig, now: Millis) -> Result<usize, Unusable> {
+        let log = self.log;
+        let segments = self.open_segments();
+        let count = self.deletable(&segments, config, now);
+        if count == 0 {
+            return Ok(0);
+        }
+        // If the active segment is deleted too, the log first needs a new active segment, as in Kafka's
+        // `UnifiedLog.deleteSegments`. If that roll fails, the other segments are still deleted, which may
+        // free the space or the inode that the roll needs.
+        let rolled = if count == segments.len() { self.roll(config) } else { Ok(()) };
+        if rolled.is_err() && (count == 1 || log.log_dir().check().is_err()) {
+            return rolled.map(|()| 0);
+        }
+        let segments = self.open_segments();
+        let (deleted, kept) = segments.split_at(count.min(segments.len().saturating_sub(1)));
+        let start = first_offset(kept).get();
+        debug_assert!(start <= log.high_watermark().get(), "retention removes uncommitted records");
+        let permit =
+            log.permit(self.reason_to_delete(deleted, config, now), log.log_start_offset().get()..start)?;
+
+        // ORDER: readers stop finding the segments before their files are removed.
+        self.set_log_start(&permit, start);
+        self.set_segments(Some(kept.to_vec()));
+        log.change_epochs(|epochs| epochs.truncate_from_start(log.log_start_offset().get()));
+        let [records, indexes @ ..] = SegmentFile::ALL;
+        for (at, segment) in deleted.iter().enumerate() {
+            if let Err(error) = self.remove_files(&permit, segment.base_offset(), &[records]) {
+                // The segment returns to the log, so that the next check begins with it. If later segments
+                // were removed instead, this file would lie before a gap, and would look like the end of the
+                // log after a crash.
+                self.set_segments(Some(segments.iter().skip(at).cloned().collect()));
+                return Err(log.log_dir().write_error("deletion of a segment", error));
+            }
+            log.size_bytes.fetch_sub(u64::from(segment.size_bytes()), Ordering::Relaxed);
+            if let Err(error) = self.remove_files(&permit, segment.base_offset(), &indexes) {
+                warn!(
+                    partition = %log.partition(),
+                    %error,
+                    "an index of a deleted segment cannot be removed"
+                );
+            }
+        }
+        log.report_optional(log.list.remove_old_points(&log.location(), kept, log.high_watermark().get()));
+        rolled.map(|()| deleted.len())
+    }
+
+    fn reason_to_delete(&self, deleted: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> RemovalReason {
+        let log = self.log;
+        let start = log.log_start_offset().get();
+        let with_records =
+            deleted.iter().filter(|segment| segment.size_bytes() > 0 && segment.end_offset() > start);
+        match with_records.map(|segment| log.last_written_of(segment)).max() {
+            Some(newest) => RemovalReason::of_retention(config, now.saturating_sub(newest), log.size_bytes()),
+            None => RemovalReason::Unused,
+        }
+    }
+
+    /// Returns how many segments at the beginning of the log may be deleted, as in Kafka's
+    /// `UnifiedLog.deleteOldSegments`.
+    fn deletable(&self, segments: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> usize {
+        let log = self.log;
+        let start = log.log_start_offset().get();
+        let high_watermark = log.high_watermark().get();
+        let excess = config.retention_bytes.map_or(0, |most| log.size_bytes().saturating_sub(most));
+        let mut excess = if applies_retention(config) { excess } else { 0 };
+
+        // Unless space is scarce, the active segment stays even if all its records are deleted, as in Kafka.
+        let is_space_scarce = config.remote_storage_enable || log.log_dir().is_full();
+
+        // Records that damage has destroyed have no age, and other replicas may still have them. So a segment
+        // with holes is deleted only together with a later segment that has records.
+        let lacks_records = |segment: &Segment| segment.has_holes() && segment.end_offset() > start;
+        let mut count = 0;
+        for (at, segment) in segments.iter().enumerate() {
+            let size = u64::from(segment.size_bytes());
+            let is_active = at + 1 == segments.len();
+            if size == 0 && lacks_records(segment) {
+                continue;
+            }
+            // A segment that compaction emptied has no records to keep.
+            let is_hollow = size == 0 && !is_active && applies_retention(config);
+            if (size == 0 && !is_hollow) || segment.end_offset() > high_watermark {
+                break;
+            }
+
+            let before_start = (!is_active || is_space_scarce) && segment.end_offset() <= start;
+            let too_large = excess > 0 && excess >= size;
+            if !before_start && !too_large && !is_hollow && !self.is_too_old(segment, config, now) {
+                break;
+            }
+            excess = excess.saturating_sub(size);
+            if !lacks_records(segment) && (size > 0 || count == at) {
+                count = at + 1;
+            }
+        }
+
+        count
+    }
+
+    fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
+        let Some(retention_ms) = config.retention_ms else { return false };
+        let is_old = |written: Millis| now.saturating_sub(written) > retention_ms;
+        applies_retention(config)
+            && is_old(self.log.last_written_of(segment))
+            && is_old(self.log.confirm_last_written(segment))
     }
 }
 

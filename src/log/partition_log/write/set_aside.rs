@@ -19,10 +19,8 @@ use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::log_dir::on_disk::{write_epochs, write_topic_id};
 use crate::log_dir::strays::{SetAside, extent_on_disk, keep};
 use crate::partition_log::Log;
-use crate::partition_log::recovery::open::create;
 use crate::partition_log::recovery::repair;
-use crate::partition_log::writer::Writer;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::producers::transactions::OngoingTransactions;
 use crate::removal_reason::RemovalReason;
 use crate::segment::listing::Listing;
@@ -51,8 +49,8 @@ impl Log {
     /// A follower does this when a leader was elected without its committed records, because the old log may
     /// be their last copy. An operator can make a topic of the stray.
     pub fn set_aside(self: &Arc<Self>, at: Offset) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            log.rewrite(state, KEEP, |writer| log.restart_keeping_stray(writer, at))
+        self.submit_as(Work::Rewrite, move |writing| {
+            writing.rewrite(KEEP, |open| open.restart_keeping_stray(at))
         })
     }
 
@@ -67,40 +65,7 @@ impl Log {
         end: Offset,
         records: Diverged,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| log.truncate_or_keep(state, end, records))
-    }
-
-    fn truncate_or_keep(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        end: Offset,
-        records: Diverged,
-    ) -> Result<(), Unusable> {
-        self.writer(state)?;
-        let cleaned = self.cleaned_offset();
-        if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
-            let reason = match records {
-                Diverged::Uncommitted { epoch } => {
-                    RemovalReason::Divergence { epoch, high_watermark: self.high_watermark() }
-                }
-                Diverged::MaybeAcknowledged { election } => {
-                    let copied = self.copy_to_stray(end.max(self.log_start_offset()), election);
-                    RemovalReason::SetAside {
-                        stray: copied.map_err(|error| self.log_dir().write_error(KEEP, error))?,
-                    }
-                }
-            };
-            return self.truncate(state, end, reason);
-        }
-
-        warn!(
-            partition = %self.partition(),
-            %end,
-            cleaned,
-            "the log was compacted beyond the end of the truncation: it is copied from the leader again"
-        );
-        let begin = end.min(self.log_start_offset());
-        self.rewrite(state, KEEP, |writer| self.restart_keeping_stray(writer, begin))
+        self.submit_as(Work::Rewrite, move |writing| writing.truncate_or_keep(end, records))
     }
 
     /// Makes a stray of the first damaged segment and all later segments. Call it before those segments are
@@ -110,8 +75,9 @@ impl Log {
         self: &Arc<Self>,
         election: LeaderEpoch,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
-            let damaged = match state {
+        self.submit_as(Work::Rewrite, move |writing| {
+            let log = writing.log;
+            let damaged = match &*writing.writer {
                 WriterState::Damaged(error) => match &**error {
                     Unusable::Corrupt(hole) => Some(offset(hole.segment)),
                     _ => None,
@@ -119,28 +85,61 @@ impl Log {
                 _ => log.holes().first().map(|hole| offset(hole.segment)),
             };
             let Some(base) = damaged else { return Ok(()) };
-            log.link_to_stray(base, election).map_err(|error| log.log_dir().write_error(KEEP, error))
+            writing.link_to_stray(base, election).map_err(|error| log.log_dir().write_error(KEEP, error))
         })
+    }
+}
+
+impl Writing<'_, WriterState> {
+    fn truncate_or_keep(&mut self, end: Offset, records: Diverged) -> Result<(), Unusable> {
+        let log = self.log;
+        self.open()?;
+        let cleaned = log.cleaned_offset();
+        if cleaned.is_none_or(|cleaned| cleaned <= end.get()) {
+            let reason = match records {
+                Diverged::Uncommitted { epoch } => {
+                    RemovalReason::Divergence { epoch, high_watermark: log.high_watermark() }
+                }
+                Diverged::MaybeAcknowledged { election } => {
+                    let copied = self.copy_to_stray(end.max(log.log_start_offset()), election);
+                    RemovalReason::SetAside {
+                        stray: copied.map_err(|error| log.log_dir().write_error(KEEP, error))?,
+                    }
+                }
+            };
+            return self.truncate(end, reason);
+        }
+
+        warn!(
+            partition = %log.partition(),
+            %end,
+            cleaned,
+            "the log was compacted beyond the end of the truncation: it is copied from the leader again"
+        );
+        let begin = end.min(log.log_start_offset());
+        self.rewrite(KEEP, |open| open.restart_keeping_stray(begin))
     }
 
     fn link_to_stray(&self, base: Offset, election: LeaderEpoch) -> io::Result<()> {
-        let log_dir = self.log_dir();
-        let last = extent_on_disk(&log_dir.volume, &self.directory())?.leader_epoch;
+        let log = self.log;
+        let log_dir = log.log_dir();
+        let last = extent_on_disk(&log_dir.volume, &log.directory())?.leader_epoch;
         if last >= election {
             return Ok(());
         }
 
         // If the log's directory is gone, no record is left to save. An error would block the repair forever.
-        let mut bases = Listing::read(&log_dir.volume, &self.directory())?.unwrap_or_default().bases;
+        let mut bases = Listing::read(&log_dir.volume, &log.directory())?.unwrap_or_default().bases;
         bases.retain(|other| *other >= base.get());
-        let stray = self.topic_id().of_set_aside(last, election).of_copy_in(log_dir.directory_id);
-        self.make_stray(stray, base.max(self.log_start_offset()), |to| self.link_segments(bases, to))
+        let stray = log.topic_id().of_set_aside(last, election).of_copy_in(log_dir.directory_id);
+        self.make_stray(stray, base.max(log.log_start_offset()), |to| self.link_segments(bases, to))
     }
 
     /// Copies the records from `start` on to a stray, and returns the stray's topic id.
     fn copy_to_stray(&self, start: Offset, election: LeaderEpoch) -> io::Result<TopicId> {
-        let last = self.epoch_of(offset(self.log_end_offset().get() - 1)).unwrap_or(LeaderEpoch(-1));
-        let stray = self.topic_id().of_set_aside(last, election);
+        let log = self.log;
+        let last = log.epoch_of(offset(log.log_end_offset().get() - 1)).unwrap_or(LeaderEpoch(-1));
+        let stray = log.topic_id().of_set_aside(last, election);
         self.make_stray(stray, start, |to| self.copy_records(start, to))?;
         Ok(stray)
     }
@@ -153,14 +152,15 @@ impl Log {
         start: Offset,
         fill: impl FnOnce(&str) -> io::Result<()>,
     ) -> io::Result<()> {
-        let log_dir = self.log_dir();
-        let aside = SetAside { partition: self.partition(), topic: self.topic_id(), stray, start };
+        let log = self.log;
+        let log_dir = log.log_dir();
+        let aside = SetAside { partition: log.partition(), topic: log.topic_id(), stray, start };
 
         if log_dir.volume.file_size(&aside.directory())?.is_none() {
             // The copy is made under the name of a deleted log, so that the broker's next start removes it if
             // it is incomplete.
             let unique = random::uuid().simple().to_string();
-            let copy = aside_directory_name(self.partition(), &unique, DELETE_DIRECTORY_SUFFIX);
+            let copy = aside_directory_name(log.partition(), &unique, DELETE_DIRECTORY_SUFFIX);
             log_dir.volume.create_directory(&copy)?;
             let copied = fill(&copy).and_then(|()| aside.finish(&log_dir, &copy));
             copied.inspect_err(|_| log_dir.finish_deletion(copy))?;
@@ -171,9 +171,9 @@ impl Log {
     }
 
     fn link_segments(&self, bases: impl IntoIterator<Item = i64>, to: &str) -> io::Result<()> {
-        let volume = &self.log_dir().volume;
+        let volume = &self.log.log_dir().volume;
         for base in bases {
-            let from = SegmentFile::Log.path(&self.directory(), base);
+            let from = SegmentFile::Log.path(&self.log.directory(), base);
             let path = SegmentFile::Log.path(to, base);
             volume.link_or_copy(&volume.root().join(from), &path)?;
             volume.open_file(&path)?.sync()?;
@@ -184,14 +184,15 @@ impl Log {
     /// Writes the batches from `start` on into the directory `to`. Only the batches of the first segment need
     /// disk space, because the later segments are hard-linked where that is possible.
     fn copy_records(&self, start: Offset, to: &str) -> io::Result<()> {
-        let volume = &self.log_dir().volume;
+        let log = self.log;
+        let volume = &log.log_dir().volume;
         let (cut, segments) =
-            self.find_cut(start.get())?.zip(self.segments()).ok_or(io::ErrorKind::NotFound)?;
+            self.find_cut(start.get())?.zip(log.segments()).ok_or(io::ErrorKind::NotFound)?;
 
         let bytes = cut.position as usize..cut.target.size_bytes() as usize;
         let next = segments.get(cut.at + 1).map(|next| next.base_offset());
         if next != Some(cut.end_offset) {
-            let map = map_segment(volume, &self.directory(), cut.target.base_offset())?;
+            let map = map_segment(volume, &log.directory(), cut.target.base_offset())?;
             let file = volume.create_file(&SegmentFile::Log.path(to, cut.end_offset))?;
             repair::copy(&map, bytes, &file, &mut 0)?;
             file.sync()?;
@@ -199,39 +200,42 @@ impl Log {
 
         self.link_segments(segments.iter().skip(cut.at + 1).map(|segment| segment.base_offset()), to)?;
 
-        let mut epochs = Epochs::new(self.epoch_entries());
-        epochs.truncate_from_end(self.log_end_offset().get());
+        let mut epochs = Epochs::new(log.epoch_entries());
+        epochs.truncate_from_end(log.log_end_offset().get());
         epochs.truncate_from_start(cut.end_offset);
         write_epochs(volume, to, epochs.entries())
     }
+}
 
-    fn restart_keeping_stray(self: &Arc<Self>, writer: &mut Writer, at: Offset) -> Result<(), FileError> {
-        let log_dir = self.log_dir();
+impl Writing<'_> {
+    fn restart_keeping_stray(&mut self, at: Offset) -> Result<(), FileError> {
+        let log = self.log;
+        let log_dir = log.log_dir();
         // The log may be the last copy of its records, so all of it must be on the disk.
-        self.finish_files(writer)?;
-        let _no_sync = self.syncs.running.lock();
-        self.write_epochs()?;
+        self.finish_files()?;
+        let _no_sync = log.syncs.running.lock();
+        log.write_epochs()?;
         // The strays of all partitions of a topic get the same id, so that they can be adopted together.
-        write_topic_id(&log_dir.volume, &self.directory(), self.topic_id().of_strays())?;
-        if let Err(error) = keep(&log_dir, self.partition(), self.log_start_offset(), LEADER_LACKS_RECORDS) {
+        write_topic_id(&log_dir.volume, &log.directory(), log.topic_id().of_strays())?;
+        if let Err(error) = keep(&log_dir, log.partition(), log.log_start_offset(), LEADER_LACKS_RECORDS) {
             // If the old id cannot be written back either, the broker's next start takes the log for a stray.
-            let _ = write_topic_id(&log_dir.volume, &self.directory(), self.topic_id());
+            let _ = write_topic_id(&log_dir.volume, &log.directory(), log.topic_id());
             return Err(error.into());
         }
-        let stray = self.topic_id().of_strays();
-        self.permit(RemovalReason::SetAside { stray }, self.log_start_offset().get()..writer.end.offset)?;
+        let stray = log.topic_id().of_strays();
+        log.permit(RemovalReason::SetAside { stray }, log.log_start_offset().get()..self.writer.end.offset)?;
 
         // ORDER: the old log is safe as a stray before its offsets are forgotten. If an earlier step fails,
         // the next attempt must still find that the records are committed.
-        self.store_offset(Checkpoint::RecoveryPoint, Offset::ZERO)?;
+        log.store_offset(Checkpoint::RecoveryPoint, Offset::ZERO)?;
         self.limit_checkpoints(at.get())?;
         self.lower_known_end(0, at.get());
-        self.store_offset(Checkpoint::LogStart, at)?;
-        *writer = create(self, at.get())?;
+        log.store_offset(Checkpoint::LogStart, at)?;
+        *self.writer = self.create(at.get())?;
         self.set_undecided(OngoingTransactions::default());
-        self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
-        self.change_epochs(Epochs::clear);
-        self.size_bytes.store(0, Ordering::Relaxed);
+        self.set_segments(Some(vec![Arc::clone(&self.writer.segment)]));
+        log.change_epochs(Epochs::clear);
+        log.size_bytes.store(0, Ordering::Relaxed);
         Ok(())
     }
 }

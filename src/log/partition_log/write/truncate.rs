@@ -32,11 +32,9 @@ use crate::log_dir::gate::{self, Permit};
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
 use crate::partition_log::first_offset;
-use crate::partition_log::recovery::open::{create_segment, forget_epochs, remove_segment, writer_after};
-use crate::partition_log::recovery::replay::{load_producers, remove_snapshots};
 use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer::Writer;
-use crate::partition_log::writer_queue::WriterState;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::producers::transactions::OngoingTransactions;
 use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
@@ -45,6 +43,19 @@ use crate::segment::listing::Listing;
 use crate::segment::scan::{Scan, ScanOptions, resume};
 
 impl Log {
+    /// Removes all records and restarts the log, empty, at the offset `at`.
+    ///
+    /// After a crash, the disk has the old log, a part of the old log, or the new log.
+    pub fn restart_at(
+        self: &Arc<Self>,
+        at: Offset,
+        reason: RemovalReason,
+    ) -> MaybeFuture<Result<(), Unusable>> {
+        self.submit_as(Work::Rewrite, move |writing| writing.restart_now(at, reason))
+    }
+}
+
+impl Writing<'_, WriterState> {
     /// Truncates the log so that it ends at `end`, even if compaction has left no record there.
     ///
     /// - If `end` is inside a batch, the log ends where that batch begins.
@@ -54,46 +65,76 @@ impl Log {
     ///
     /// Bytes that readers hold do not change. After a crash, the disk has the old log, the new log, or an
     /// intermediate state that recovery cuts to a batch boundary.
-    pub(crate) fn truncate(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        end: Offset,
-        reason: RemovalReason,
-    ) -> Result<(), Unusable> {
-        self.rewrite(state, "truncation", |writer| {
-            if end.get() < writer.end.offset {
-                let permit =
-                    self.permit(reason, end.max(self.log_start_offset()).get()..writer.end.offset)?;
-                return self.truncate_files(writer, &permit, end);
+    pub(crate) fn truncate(&mut self, end: Offset, reason: RemovalReason) -> Result<(), Unusable> {
+        self.rewrite("truncation", |open| {
+            if end.get() < open.writer.end.offset {
+                let permit = open
+                    .log
+                    .permit(reason, end.max(open.log.log_start_offset()).get()..open.writer.end.offset)?;
+                return open.truncate_files(&permit, end);
             }
             // An epoch that began at the log's end and has no record is not in the leader's log either.
-            let log_end = writer.end.offset;
-            self.change_epochs(|epochs| epochs.truncate_from_end(log_end));
+            let log_end = open.writer.end.offset;
+            open.log.change_epochs(|epochs| epochs.truncate_from_end(log_end));
             Ok(())
         })
     }
 
-    fn truncate_files(
-        self: &Arc<Self>,
-        writer: &mut Writer,
-        permit: &Permit,
-        end: Offset,
-    ) -> Result<(), FileError> {
-        let _no_sync = self.syncs.running.lock();
-        let start = self.log_start_offset();
+    /// Removes all records and restarts the log at `at`, as [`Log::restart_at`] describes.
+    pub(crate) fn restart_now(&mut self, at: Offset, reason: RemovalReason) -> Result<(), Unusable> {
+        self.rewrite("truncation", |open| {
+            let permit =
+                open.log.permit(reason, open.log.log_start_offset().get()..open.writer.end.offset)?;
+            let _no_sync = open.log.syncs.running.lock();
+            open.restart(&permit, at)
+        })
+    }
+
+    /// Restarts an empty log with a segment at `base`, where the batch that contains the log start offset
+    /// begins. The leader has deleted records up to the middle of that batch. The log start offset does not
+    /// change.
+    pub(super) fn begin_within(&mut self, base: i64) -> Result<(), Unusable> {
+        self.rewrite("truncation", |open| {
+            let _no_sync = open.log.syncs.running.lock();
+            // ORDER: the recovery point is lowered first, because the new segment ends before the old segment
+            // did.
+            open.log.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
+            open.log.recovery_point.fetch_min(base, Ordering::AcqRel);
+            let permit = open.permit_before_start(open.writer.end.offset)?;
+            open.replace_segments(&permit, base)
+        })
+    }
+
+    /// Begins a new segment at `base`, and so skips offsets that the leader's log no longer has.
+    pub(super) fn begin_after_gap(&mut self, base: i64) -> Result<(), Unusable> {
+        self.rewrite("truncation", |open| {
+            open.writer.end.offset = base;
+            open.seal_gap(base)?;
+            open.set_offsets(open.log.log_start_offset().get(), base, open.log.recovery_point().get());
+            Ok(())
+        })
+    }
+}
+
+impl Writing<'_> {
+    /// Removes the records from `end` on, in the steps that the head of this file describes.
+    fn truncate_files(&mut self, permit: &Permit, end: Offset) -> Result<(), FileError> {
+        let log = self.log;
+        let _no_sync = log.syncs.running.lock();
+        let start = log.log_start_offset();
         let cut = if end < start { None } else { self.find_cut(end.get())? };
         // No record remains if the cut is inside a batch whose first records DeleteRecords has deleted.
         let Some(cut) = cut.filter(|cut| cut.end_offset >= start.get()) else {
-            return self.restart(writer, permit, end.min(start));
+            return self.restart(permit, end.min(start));
         };
         let new_end = cut.end_offset;
-        let is_committed = new_end < self.high_watermark().get();
+        let is_committed = new_end < log.high_watermark().get();
 
         // ORDER: the stored recovery point moves below the cut, then the files are cut, and then the epochs.
         // If the cut may follow a gap in the offsets, the end of the last remaining batch is not known yet,
         // so the recovery point goes back to the base offset of the segment.
-        let recovery_point = self.recovery_point().get().min(new_end);
-        let may_follow_gap = self.may_have_gaps() || cut.position == cut.target.size_bytes();
+        let recovery_point = log.recovery_point().get().min(new_end);
+        let may_follow_gap = log.may_have_gaps() || cut.position == cut.target.size_bytes();
         let certain =
             if may_follow_gap { recovery_point.min(cut.target.base_offset()) } else { recovery_point };
         // ORDER: the offsets in memory are lowered first, because housekeeping may write them to the
@@ -104,122 +145,50 @@ impl Log {
         // checkpoints must not cover their offsets after a crash.
         self.limit_checkpoints(new_end)?;
 
-        let last = self.cut(writer, permit, &cut, is_committed)?;
+        let last = self.cut(permit, &cut, is_committed)?;
         let sync =
-            |writer: &Writer| writer.file.sync().map_err(|error| self.log_dir().fail("truncation", &error));
-        sync(writer)?;
+            |writer: &Writer| writer.file.sync().map_err(|error| log.log_dir().fail("truncation", &error));
+        sync(self.writer)?;
         if last < new_end {
             // Compaction has left no record just before the cut. An empty segment at `new_end` preserves the
             // log's end.
-            self.seal_gap(writer, new_end)?;
-            sync(writer)?;
+            self.seal_gap(new_end)?;
+            sync(self.writer)?;
         }
 
-        self.change_epochs(|epochs| epochs.truncate_from_end(new_end));
+        log.change_epochs(|epochs| epochs.truncate_from_end(new_end));
         self.set_offsets(start.get(), new_end, recovery_point);
         self.recount();
-        self.write_epochs()?;
-        self.report_point(writer.write_point(self));
-        info!(partition = %self.partition(), end = new_end, "log truncated");
+        log.write_epochs()?;
+        log.report_point(self.write_point());
+        info!(partition = %log.partition(), end = new_end, "log truncated");
         Ok(())
     }
 
-    /// Removes all records and restarts the log, empty, at the offset `at`.
-    ///
-    /// After a crash, the disk has the old log, a part of the old log, or the new log.
-    pub fn restart_at(
-        self: &Arc<Self>,
-        at: Offset,
-        reason: RemovalReason,
-    ) -> MaybeFuture<Result<(), Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| log.restart_now(state, at, reason))
-    }
-
-    pub(crate) fn restart_now(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        at: Offset,
-        reason: RemovalReason,
-    ) -> Result<(), Unusable> {
-        self.rewrite(state, "truncation", |writer| {
-            let permit = self.permit(reason, self.log_start_offset().get()..writer.end.offset)?;
-            let _no_sync = self.syncs.running.lock();
-            self.restart(writer, &permit, at)
-        })
-    }
-
-    fn restart(self: &Arc<Self>, writer: &mut Writer, permit: &Permit, at: Offset) -> Result<(), FileError> {
+    fn restart(&mut self, permit: &Permit, at: Offset) -> Result<(), FileError> {
+        let log = self.log;
         // ORDER: the recovery point is lowered first, so that segments which a crash leaves behind do not
         // count as damaged, and get their epochs back from their batches. The log start offset is stored
         // next. Recovery restarts the log at that offset if no remaining segment reaches it.
         let first = first_offset(&self.open_segments());
-        let recovery_point = self.recovery_point().min(first).min(at);
+        let recovery_point = log.recovery_point().min(first).min(at);
         self.lower_known_end(recovery_point.get(), at.get());
-        self.store_offset(Checkpoint::RecoveryPoint, recovery_point)?;
+        log.store_offset(Checkpoint::RecoveryPoint, recovery_point)?;
         self.limit_checkpoints(at.get())?;
-        forget_epochs(self)?;
-        self.store_offset(Checkpoint::LogStart, at)?;
+        self.forget_epochs()?;
+        log.store_offset(Checkpoint::LogStart, at)?;
         self.set_log_start(permit, at.get());
-        self.replace_segments(writer, permit, at.get())?;
-        self.change_epochs(Epochs::clear);
+        self.replace_segments(permit, at.get())?;
+        log.change_epochs(Epochs::clear);
         self.set_offsets(at.get(), at.get(), at.get());
         self.recount();
-        info!(partition = %self.partition(), start = %at, "log cleared and restarted");
+        info!(partition = %log.partition(), start = %at, "log cleared and restarted");
         Ok(())
     }
 
-    /// Lowers the log's cleaner and high-watermark checkpoints to at most `end`, on the disk.
-    pub(crate) fn limit_checkpoints(&self, end: i64) -> Result<(), Unusable> {
-        self.limit_checkpoint(Checkpoint::Cleaner, end)?;
-        self.limit_checkpoint(Checkpoint::HighWatermark, end)
-    }
-
-    fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
-        let partition = self.partition().clone();
-        self.log_dir().store(kind, move |offsets| {
-            if offsets.get(&partition).is_some_and(|known| *known > end) {
-                offsets.insert(partition.clone(), end);
-            }
-        })
-    }
-
-    /// Restarts an empty log with a segment at `base`, where the batch that contains the log start offset
-    /// begins. The leader has deleted records up to the middle of that batch. The log start offset does not
-    /// change.
-    pub(super) fn begin_within(self: &Arc<Self>, state: &mut WriterState, base: i64) -> Result<(), Unusable> {
-        self.rewrite(state, "truncation", |writer| {
-            let _no_sync = self.syncs.running.lock();
-            // ORDER: the recovery point is lowered first, because the new segment ends before the old segment
-            // did.
-            self.store_offset(Checkpoint::RecoveryPoint, offset(base))?;
-            self.recovery_point.fetch_min(base, Ordering::AcqRel);
-            let permit = self.permit_before_start(writer.end.offset)?;
-            self.replace_segments(writer, &permit, base)
-        })
-    }
-
-    /// Begins a new segment at `base`, and so skips offsets that the leader's log no longer has.
-    pub(super) fn begin_after_gap(
-        self: &Arc<Self>,
-        state: &mut WriterState,
-        base: i64,
-    ) -> Result<(), Unusable> {
-        self.rewrite(state, "truncation", |writer| {
-            writer.end.offset = base;
-            self.seal_gap(writer, base)?;
-            self.set_offsets(self.log_start_offset().get(), base, self.recovery_point().get());
-            Ok(())
-        })
-    }
-
     /// Removes all segments and creates an empty segment at `at`.
-    fn replace_segments(
-        self: &Arc<Self>,
-        writer: &mut Writer,
-        permit: &Permit,
-        at: i64,
-    ) -> Result<(), FileError> {
-        writer.cancel_points();
+    fn replace_segments(&mut self, permit: &Permit, at: i64) -> Result<(), FileError> {
+        self.writer.cancel_points();
         self.clear_list()?;
 
         let old = self.open_segments();
@@ -229,52 +198,47 @@ impl Log {
         // ORDER: the last segment is removed first. If an error or a crash left only the later segments, the
         // log would look as if retention had shortened it.
         for segment in old.iter().rev() {
-            remove_segment(self, permit, segment.base_offset())?;
+            self.remove_segment(permit, segment.base_offset())?;
         }
-        remove_snapshots(self)?;
-        *writer = create_segment(self, at)?;
+        self.remove_snapshots()?;
+        *self.writer = self.create_segment(at)?;
         self.set_undecided(OngoingTransactions::default());
-        self.set_segments(Some(vec![Arc::clone(&writer.segment)]));
+        self.set_segments(Some(vec![Arc::clone(&self.writer.segment)]));
         Ok(())
     }
 
     /// Makes an empty segment at `end` the active segment. `end` is the log's end, which a gap separates from
     /// the last batch.
-    fn seal_gap(self: &Arc<Self>, writer: &mut Writer, end: i64) -> Result<(), FileError> {
-        let base = writer.segment.base_offset();
-        if writer.end.position > 0 {
-            return Ok(writer.roll(self, &self.config())?);
+    fn seal_gap(&mut self, end: i64) -> Result<(), FileError> {
+        let base = self.writer.segment.base_offset();
+        if self.writer.end.position > 0 {
+            return Ok(self.roll(&self.log.config())?);
         }
         if base == end {
             return Ok(());
         }
         // The empty segment stays, because it may be the first segment, whose base offset says where the log
         // begins.
-        writer.finish_segment(self)?;
-        let producers = std::mem::take(&mut writer.producers);
-        *writer = create_segment(self, end)?;
-        writer.producers = producers;
-        self.push_segment(Arc::clone(&writer.segment));
+        self.finish_segment()?;
+        let producers = std::mem::take(&mut self.writer.producers);
+        *self.writer = self.create_segment(end)?;
+        self.writer.producers = producers;
+        self.push_segment(Arc::clone(&self.writer.segment));
         Ok(())
     }
 
     /// Truncates the segments at `cut`, replaces the writer, and returns the end offset of the last remaining
     /// batch. `is_committed` says that committed records are among the removed records.
-    fn cut(
-        self: &Arc<Self>,
-        writer: &mut Writer,
-        permit: &Permit,
-        cut: &TruncationPoint,
-        is_committed: bool,
-    ) -> io::Result<i64> {
+    fn cut(&mut self, permit: &Permit, cut: &TruncationPoint, is_committed: bool) -> io::Result<i64> {
+        let log = self.log;
         let segments = self.open_segments();
         let TruncationPoint { at, ref target, position, .. } = *cut;
 
-        writer.cancel_points();
+        self.writer.cancel_points();
         let (rows, start) = self.cut_list(cut)?;
         // The directory is listed before the later segments are removed, because their snapshots show how far
         // the aborted transactions of the target segment may reach.
-        let listing = Listing::read(&self.log_dir().volume, &self.directory())?.ok_or(ErrorKind::NotFound)?;
+        let listing = Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(ErrorKind::NotFound)?;
 
         // ORDER: extensions end before the file is cut. An extension may still be queued for the old
         // `Segment`, and must not change the file once the new `Segment` has it.
@@ -285,7 +249,7 @@ impl Log {
         target.publish(cut.end_offset, position);
         self.set_segments(Some(segments.iter().take(at + 1).cloned().collect()));
         for later in segments.iter().skip(at + 1).rev() {
-            remove_segment(self, permit, later.base_offset())?;
+            self.remove_segment(permit, later.base_offset())?;
         }
 
         // Readers of committed records are not counted, because only an unclean election or a restore removes
@@ -298,7 +262,7 @@ impl Log {
         };
 
         let map = file.map(position as usize)?;
-        let interval_bytes = self.config_ref().index_interval_bytes;
+        let interval_bytes = log.config_ref().index_interval_bytes;
         let options = ScanOptions { interval_bytes, ..ScanOptions::known(target.base_offset()) };
         let mut found = resume(&map, start, options, |_, _| {})?;
         if found.end.position < position {
@@ -308,16 +272,16 @@ impl Log {
         }
         let last = std::mem::replace(&mut found.end.offset, cut.end_offset);
         let file_bytes = u32::try_from(file.size()?).unwrap_or(u32::MAX);
-        *writer = writer_after(self, file, found, file_bytes);
-        writer
+        *self.writer = self.writer_after(file, found, file_bytes);
+        self.writer
             .segment
             .set_holes(target.holes().into_iter().filter(|hole| hole.offsets.end < cut.end_offset).collect());
 
         let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
-        writer.producers = load_producers(self, &listing, &rows, &sealed, writer)?;
+        self.load_producers(&listing, &rows, &sealed)?;
 
         let mut all = sealed;
-        all.push(Arc::clone(&writer.segment));
+        all.push(Arc::clone(&self.writer.segment));
         self.set_segments(Some(all));
         Ok(last)
     }
@@ -325,15 +289,16 @@ impl Log {
     /// Finds the last usable row before `cut` in `ketcd-segments`, and durably removes all later rows
     /// (rule S17). Returns the remaining rows, and the state from which the segment is scanned up to the cut.
     fn cut_list(&self, cut: &TruncationPoint) -> io::Result<(Rows, Scan)> {
+        let log = self.log;
         let base = cut.target.base_offset();
-        let file = self.log_dir().volume.open_file(&SegmentFile::Log.path(&self.directory(), base))?;
-        let location = self.location();
+        let file = log.log_dir().volume.open_file(&SegmentFile::Log.path(&log.directory(), base))?;
+        let location = log.location();
         let rows = SegmentList::read(&location)?;
         let before = rows.of_segment(base).filter(|row| row.end.position <= cut.position);
         let start =
-            self.index_files().row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
+            log.index_files().row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
 
-        let kept = self
+        let kept = log
             .list
             .retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, start.end.position))?;
         self.load_notes(kept.notes);
@@ -342,8 +307,8 @@ impl Log {
 
     /// Replaces the file of a segment by a copy that ends at `position`. Readers keep the old file.
     fn cut_copy(&self, permit: &Permit, segment: &Segment, position: u32) -> io::Result<Arc<DataFile>> {
-        let directory = self.directory();
-        let volume = &self.log_dir().volume;
+        let directory = self.log.directory();
+        let volume = &self.log.log_dir().volume;
         let path = SegmentFile::Log.path(&directory, segment.base_offset());
         gate::cut_copy(permit, volume, &path, position)?;
         // ORDER: the rename is synced before the epochs are truncated, and before the copy gets records.
@@ -363,8 +328,8 @@ impl Log {
         let (file, end) = match segment.file() {
             Some(file) => (file, u64::from(end)),
             None => {
-                let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
-                let file = Arc::new(self.log_dir().volume.open_to_change(&path)?);
+                let path = SegmentFile::Log.path(&self.log.directory(), segment.base_offset());
+                let file = Arc::new(self.log.log_dir().volume.open_to_change(&path)?);
                 // If the log was adopted from another broker, that broker may have appended to the file
                 // since.
                 let end = file.size()?.max(u64::from(end));
@@ -375,10 +340,34 @@ impl Log {
         Ok(file)
     }
 
+    /// Computes the size of the log again from its segments.
+    fn recount(&self) {
+        let size = self.open_segments().iter().map(|segment| u64::from(segment.size_bytes())).sum();
+        self.log.size_bytes.store(size, Ordering::Relaxed);
+    }
+}
+
+impl<W> Writing<'_, W> {
+    /// Lowers the log's cleaner and high-watermark checkpoints to at most `end`, on the disk.
+    pub(crate) fn limit_checkpoints(&self, end: i64) -> Result<(), Unusable> {
+        self.limit_checkpoint(Checkpoint::Cleaner, end)?;
+        self.limit_checkpoint(Checkpoint::HighWatermark, end)
+    }
+
+    fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
+        let partition = self.log.partition().clone();
+        self.log.log_dir().store(kind, move |offsets| {
+            if offsets.get(&partition).is_some_and(|known| *known > end) {
+                offsets.insert(partition.clone(), end);
+            }
+        })
+    }
+
     /// Finds where a truncation to `end` cuts the log, which is the beginning of the batch that contains
     /// `end`. Returns `None` if the log has no segments.
     pub(super) fn find_cut(&self, end: i64) -> io::Result<Option<TruncationPoint>> {
-        let Some(segments) = self.segments() else { return Ok(None) };
+        let log = self.log;
+        let Some(segments) = log.segments() else { return Ok(None) };
         // The last segment that begins before `end` becomes the active segment. If no segment does, the first
         // segment is used.
         let at = segments.partition_point(|segment| segment.base_offset() < end).saturating_sub(1);
@@ -396,8 +385,8 @@ impl Log {
             }));
         }
 
-        let found = self.retry(|| {
-            let map = target.map(end_position, self.config_ref().segment_bytes)?;
+        let found = log.retry(|| {
+            let map = target.map(end_position, log.config_ref().segment_bytes)?;
             let position = target.position_of(&map, end)?;
             if position == end_position {
                 return Ok((position, end_offset.min(end)));
@@ -406,11 +395,6 @@ impl Log {
         });
         let (position, end_offset) = found.map_err(|error| io::Error::new(ErrorKind::InvalidData, error))?;
         Ok(Some(TruncationPoint { at, target, position, end_offset }))
-    }
-
-    fn recount(&self) {
-        let size = self.open_segments().iter().map(|segment| u64::from(segment.size_bytes())).sum();
-        self.size_bytes.store(size, Ordering::Relaxed);
     }
 }
 

@@ -192,7 +192,7 @@ impl Replicas {
 
 /// The cleaner keeps the last batch of each known producer, and so the marker that has committed it.
 fn expire_producers(log: &Arc<Log>) {
-    let expired = log.submit(|log, state| log.writer(state).map(|writer| writer.producers.expire(i64::MAX)));
+    let expired = log.submit(|writing| writing.open().map(|open| open.writer.producers.expire(i64::MAX)));
     expired.wait_blocking().unwrap();
 }
 

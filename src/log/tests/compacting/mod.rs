@@ -84,9 +84,9 @@ pub fn roll(log: &Arc<Log>) {
 
 /// Begins a new segment.
 pub fn seal(log: &Arc<Log>) {
-    let rolled = log.submit(|log, state| {
-        let config = log.config();
-        log.writer(state)?.roll(log, &config)
+    let rolled = log.submit(|writing| {
+        let config = writing.log.config();
+        writing.open()?.roll(&config)
     });
     rolled.wait_blocking().unwrap();
 }

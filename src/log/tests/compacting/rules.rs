@@ -473,7 +473,8 @@ fn newest_records_are_synced_before_older_ones_are_removed() {
     roll(&log);
     // The sync after the roll is done. The cleaner must not rely on that.
     fixture.storage.settle();
-    log.lower_known_end(0, i64::MAX);
+    let lowered = log.submit(|writing| writing.open().map(|open| open.lower_known_end(0, i64::MAX)));
+    lowered.wait_blocking().unwrap();
     let cleaned = clean(&fixture);
     assert!(log.recovery_point().get() >= cleaned.end_offset);
 }

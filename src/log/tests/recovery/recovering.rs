@@ -324,7 +324,7 @@ fn append_to_recovered_log_does_not_wait_for_recovery_of_another() {
     first.ready().wait_blocking().unwrap();
     let (release, held) = mpsc::channel::<()>();
     // It runs on the thread that recovers the log next, and returns when the sender is dropped.
-    let blocked = second.submit(move |_, _| Ok::<_, Unusable>(held.recv().is_err()));
+    let blocked = second.submit(move |_| Ok::<_, Unusable>(held.recv().is_err()));
     let recovered = second.ready();
     let append = |log: &Arc<Log>, value: &[u8]| {
         log.append(batch(NOW, &[value]), LeaderEpoch(0), AppendOptions::default())

@@ -37,7 +37,7 @@ fn adopt_only_stray(fixture: &Fixture) -> Arc<Log> {
 /// Calls `request` while the log is busy, so that all of its requests are queued before the first one runs.
 fn while_busy<T>(log: &Arc<Log>, request: impl FnOnce() -> T) -> T {
     let (_release, held) = mpsc::channel::<()>();
-    log.enqueue(Work::Append, move |_, _| {
+    log.enqueue(Work::Append, move |_| {
         // Returns when the sender is dropped.
         let _ = held.recv();
     });

@@ -12,6 +12,7 @@ use crate::background::io_threads::Work;
 use crate::error::Unusable;
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::SegmentList;
+use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
 use crate::segment::holes::Hole;
@@ -24,13 +25,14 @@ impl Log {
     /// If the segments of `holes` turn out to have other holes too, no segment is changed and no patch is
     /// returned, because another replica may have those records.
     pub fn give_up(self: &Arc<Self>, holes: Vec<Hole>) -> MaybeFuture<Result<Vec<Patch>, Unusable>> {
-        self.submit_as(Work::Rewrite, move |log, state| {
+        self.submit_as(Work::Rewrite, move |writing| {
+            let log = writing.log;
             let failed = |error| log.log_dir().write_error("repair", error);
-            log.writer(state)?;
+            writing.open()?;
             log.write_epochs()?;
 
             let segments = log.segments().ok_or(Unusable::Closed)?;
-            let patches = log.patches_for(&segments, &holes).map_err(failed)?;
+            let patches = writing.patches_for(&segments, &holes).map_err(failed)?;
             if patches.is_empty() {
                 return Ok(patches);
             }
@@ -39,7 +41,7 @@ impl Log {
             }
 
             let others = log.holes();
-            log.close_now(state)?;
+            writing.close_now()?;
             let applied = {
                 // Readers must not open the new files with the positions of the old ones.
                 let _alone = log.swapping.write();
@@ -47,7 +49,7 @@ impl Log {
                 apply(&log.log_dir().volume, &log.directory(), &patches)
             };
 
-            log.writer(state)?;
+            writing.open()?;
             // Closing the log has forgotten its holes, so the segments that had any are checked again.
             for hole in others {
                 drop(log.check_offsets(hole.segment..hole.segment + 1));
@@ -56,18 +58,21 @@ impl Log {
             Ok(patches)
         })
     }
+}
 
+impl Writing<'_, WriterState> {
     /// Searches the segments of `holes` again, and returns the patches for what it finds. If it finds a hole
     /// that `holes` does not name, it records that hole in its segment and returns no patch.
     fn patches_for(&self, segments: &[Arc<Segment>], holes: &[Hole]) -> io::Result<Vec<Patch>> {
-        let log_dir = self.log_dir();
-        let directory = self.directory();
-        let rows = SegmentList::read(&self.location())?;
+        let log = self.log;
+        let log_dir = log.log_dir();
+        let directory = log.directory();
+        let rows = SegmentList::read(&log.location())?;
         let bases = list_files(&log_dir.volume, &directory)?.bases;
 
         // Zeros follow the batches of the active segment.
-        let known_end = self.log_end_offset().get();
-        let evidence = Evidence { known_end, last_write: LastWrite::Killed, ..self.evidence(&rows) };
+        let known_end = log.log_end_offset().get();
+        let evidence = Evidence { known_end, last_write: LastWrite::Killed, ..log.evidence(&rows) };
         let is_chosen = |offsets: Range<i64>| {
             holes.iter().any(|hole| offsets.contains(&hole.segment) || offsets.contains(&hole.offsets.start))
         };
@@ -89,7 +94,7 @@ impl Log {
         if let Some(other) = found.iter().find(|new| !is_agreed(new)) {
             // Another replica may have these records.
             if let Some(segment) = segment_of(other) {
-                self.note_holes(
+                log.note_holes(
                     segment,
                     found.iter().filter(|hole| hole.segment == other.segment).cloned().collect(),
                 );
