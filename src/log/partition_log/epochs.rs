@@ -12,6 +12,7 @@ use crate::partition_log::writer_queue::Writing;
 use crate::segment::end::SegmentEnd;
 use crate::segment::list::Row;
 
+/// The leader epochs of a log, in memory.
 #[derive(Debug)]
 pub(super) struct EpochCache {
     pub entries: Mutex<Epochs>,
@@ -26,6 +27,21 @@ impl EpochCache {
         let epochs = Epochs::new(entries);
         let latest = AtomicI32::new(epochs.latest().unwrap_or(-1));
         Self { latest, entries: Mutex::new(epochs), is_dirty: AtomicBool::new(false) }
+    }
+
+    /// Starts `epoch` at `start_offset`, unless it is not newer than the latest epoch.
+    pub fn assign(&self, epoch: LeaderEpoch, start_offset: i64) {
+        self.change(|epochs| epochs.assign(epoch.get(), start_offset));
+    }
+
+    /// Applies `change` to the leader epochs. `change` must return whether it has changed them, so that the
+    /// next sync writes the checkpoint.
+    pub fn change(&self, change: impl FnOnce(&mut Epochs) -> bool) {
+        let mut epochs = self.entries.lock();
+        if change(&mut epochs) {
+            self.latest.store(epochs.latest().unwrap_or(-1), Ordering::Release);
+            self.is_dirty.store(true, Ordering::Release);
+        }
     }
 }
 
@@ -42,21 +58,7 @@ impl Log {
     /// No file is written. The next sync writes the checkpoint, and recovery rebuilds lost entries from the
     /// batches.
     pub fn begin_epoch(&self, epoch: LeaderEpoch) {
-        self.assign_epoch(epoch, self.log_end.load(Ordering::Acquire));
-    }
-
-    pub(crate) fn assign_epoch(&self, epoch: LeaderEpoch, start_offset: i64) {
-        self.change_epochs(|epochs| epochs.assign(epoch.get(), start_offset));
-    }
-
-    /// Applies `change` to the leader epochs. `change` must return whether it has changed them, so that the
-    /// next sync writes the checkpoint.
-    pub(crate) fn change_epochs(&self, change: impl FnOnce(&mut Epochs) -> bool) {
-        let mut epochs = self.epochs.entries.lock();
-        if change(&mut epochs) {
-            self.epochs.latest.store(epochs.latest().unwrap_or(-1), Ordering::Release);
-            self.epochs.is_dirty.store(true, Ordering::Release);
-        }
+        self.epochs.assign(epoch, self.log_end.load(Ordering::Acquire));
     }
 
     /// Answers OffsetForLeaderEpoch: returns the log's largest epoch that is not above `epoch`, and the

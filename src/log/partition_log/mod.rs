@@ -392,16 +392,6 @@ impl Log {
         self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
     }
 
-    /// Tells the listener of [`Log::on_append`] that `size_bytes` of appends, and all records before `end`,
-    /// are now synced.
-    pub(super) fn publish_synced(&self, end: Offset, size_bytes: usize) {
-        if size_bytes > 0
-            && let Some(listener) = self.appended.get()
-        {
-            listener(end.max(self.high_watermark()), size_bytes);
-        }
-    }
-
     /// Asks the log directory's gate for a permit to remove these `offsets` of the partition. The gate
     /// refuses offsets that the evidence in `reason` does not cover (rule S14).
     pub fn permit(&self, reason: RemovalReason, offsets: Range<i64>) -> Result<Permit, Unusable> {
@@ -413,7 +403,7 @@ impl Log {
     pub(super) fn dir_for_read(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
         let log_dir = self.log_dir();
         log_dir.check()?;
-        self.touch_in(&log_dir);
+        self.usage.touch(&log_dir);
         Ok(log_dir)
     }
 

@@ -56,6 +56,14 @@ impl Usage {
         let log = Weak::clone(log);
         Self { registry, log, last_used_s: now_s.into(), is_active: false.into(), open_number: 0.into() }
     }
+
+    /// Marks the log as used now, by the clock of its `log_dir`.
+    pub fn touch(&self, log_dir: &LogDir) {
+        let now = log_dir.clock.elapsed().as_secs();
+        if self.last_used_s.load(Ordering::Relaxed) != now {
+            self.last_used_s.store(now, Ordering::Relaxed);
+        }
+    }
 }
 
 /// The logs of one log directory that have open files, in the order in which they are considered for closing.
@@ -117,14 +125,7 @@ impl Log {
     }
 
     pub(crate) fn touch(&self) {
-        self.touch_in(&self.log_dir());
-    }
-
-    pub(super) fn touch_in(&self, log_dir: &LogDir) {
-        let now = log_dir.clock.elapsed().as_secs();
-        if self.usage.last_used_s.load(Ordering::Relaxed) != now {
-            self.usage.last_used_s.store(now, Ordering::Relaxed);
-        }
+        self.usage.touch(&self.log_dir());
     }
 
     /// Unregisters the log from housekeeping, unless `has_work` returns true. Returns whether the caller must

@@ -116,11 +116,12 @@ impl Log {
         self.when_open(Work::LookUp, move |log| {
             let segments = log.segments().ok_or_else(|| log.why_closed())?;
             let failed = |error| Unusable::Io(Arc::new(error));
-            let (from, mut producers) = log.newest_snapshot(&segments, end.get()).map_err(failed)?;
+            let earlier = EarlierProducers { log, end: end.get() };
+            let (from, mut producers) = earlier.newest_snapshot(&segments).map_err(failed)?;
 
             let later = segments.iter().filter(|it| (from..end.get()).contains(&it.base_offset()));
             for segment in later.filter(|it| it.size_bytes() > 0) {
-                let scan = log.replay_before(segment, end.get(), &mut producers).map_err(failed)?;
+                let scan = earlier.replay(segment, &mut producers).map_err(failed)?;
                 if let Some(reason) = scan.stopped_by
                     && scan.end.offset < end.get()
                 {
@@ -130,44 +131,6 @@ impl Log {
                 }
             }
             Ok(snapshot::encode(&producers, log.log_dir().clock.latest_ms()))
-        })
-    }
-
-    /// Returns the offset and the producers of the newest valid snapshot that is at `end`, or at the start of
-    /// an earlier segment. Without such a snapshot, it returns offset 0 and no producers, so that the whole
-    /// log is replayed.
-    ///
-    /// Fails if a snapshot cannot be read, and may know producers whose batches have left the log.
-    fn newest_snapshot(&self, segments: &[Arc<Segment>], end: i64) -> io::Result<(i64, Producers)> {
-        let bases = segments.iter().map(|segment| segment.base_offset()).filter(|base| *base < end);
-        let mut failure = None;
-        for at in bases.chain([end]).rev() {
-            if at == 0 {
-                return Ok(Default::default());
-            }
-            match self.location().read_derived(SegmentFile::Snapshot, at).map(|it| snapshot::decode(&it)) {
-                Ok(Some(producers)) => return Ok((at, producers)),
-                Ok(None) => {}
-                Err(error) => {
-                    warn!(partition = %self.partition(), at, %error, "a producer snapshot cannot be read");
-                    failure = Some(error);
-                }
-            }
-        }
-        failure.map_or_else(|| Ok(Default::default()), Err)
-    }
-
-    /// Adds the batches of `segment` that begin before `end` to `producers`. Waits for the disk.
-    fn replay_before(&self, segment: &Segment, end: i64, producers: &mut Producers) -> io::Result<Scan> {
-        let path = SegmentFile::Log.path(&self.directory(), segment.base_offset());
-        let map = self.log_dir().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
-        let now = self.log_dir().clock.latest_ms();
-
-        scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
-            if header.base_offset < end {
-                let body = if header.is_control() { batch.get(BATCH_HEADER_BYTES..) } else { None };
-                producers.replay(header, body.and_then(|body| EndMarker::read(header, body)), now);
-            }
         })
     }
 
@@ -194,6 +157,55 @@ impl Log {
             }
             open.writer.producers = producers;
             open.write_point().map_err(|error| log.log_dir().write_error("producer snapshot", error))
+        })
+    }
+}
+
+/// Rebuilds the state that the producers of a log had at an earlier offset. Its methods wait for the disk.
+struct EarlierProducers<'a> {
+    log: &'a Log,
+    /// The state covers the batches that begin before this offset.
+    end: i64,
+}
+
+impl EarlierProducers<'_> {
+    /// Returns the offset and the producers of the newest valid snapshot that is at `end`, or at the start of
+    /// an earlier segment. Without such a snapshot, it returns offset 0 and no producers, so that the whole
+    /// log is replayed.
+    ///
+    /// Fails if a snapshot cannot be read, and may know producers whose batches have left the log.
+    fn newest_snapshot(&self, segments: &[Arc<Segment>]) -> io::Result<(i64, Producers)> {
+        let Self { log, end } = *self;
+        let bases = segments.iter().map(|segment| segment.base_offset()).filter(|base| *base < end);
+        let mut failure = None;
+        for at in bases.chain([end]).rev() {
+            if at == 0 {
+                return Ok(Default::default());
+            }
+            match log.location().read_derived(SegmentFile::Snapshot, at).map(|it| snapshot::decode(&it)) {
+                Ok(Some(producers)) => return Ok((at, producers)),
+                Ok(None) => {}
+                Err(error) => {
+                    warn!(partition = %log.partition(), at, %error, "a producer snapshot cannot be read");
+                    failure = Some(error);
+                }
+            }
+        }
+        failure.map_or_else(|| Ok(Default::default()), Err)
+    }
+
+    /// Adds the batches of `segment` that begin before `end` to `producers`.
+    fn replay(&self, segment: &Segment, producers: &mut Producers) -> io::Result<Scan> {
+        let Self { log, end } = *self;
+        let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
+        let map = log.log_dir().volume.open_file(&path)?.map(segment.size_bytes() as usize)?;
+        let now = log.log_dir().clock.latest_ms();
+
+        scan(&map, ScanOptions::known(segment.base_offset()), |header, batch| {
+            if header.base_offset < end {
+                let body = if header.is_control() { batch.get(BATCH_HEADER_BYTES..) } else { None };
+                producers.replay(header, body.and_then(|body| EndMarker::read(header, body)), now);
+            }
         })
     }
 }

@@ -287,7 +287,7 @@ impl Writing<'_> {
         let log = self.log;
         let epoch = LeaderEpoch(header.partition_leader_epoch);
         if log.latest_epoch().is_none_or(|latest| epoch > latest) {
-            log.assign_epoch(epoch, header.base_offset);
+            log.epochs.assign(epoch, header.base_offset);
         }
 
         if header.has_producer_id()
@@ -394,7 +394,7 @@ impl Writing<'_> {
         self.writer.created_ms = log.log_dir().clock.latest_ms();
         self.writer.jitter_ms = jitter_ms(config);
         self.writer.next_point = log.log_dir().options.point_interval_bytes;
-        log.note_names_changed();
+        log.syncs.note_names_changed();
         self.push_segment(Arc::clone(&self.writer.segment));
         log.sync_soon();
         Ok(())

@@ -127,6 +127,20 @@ pub(crate) enum WriterState {
     Gone(Box<Unusable>),
 }
 
+impl WriterState {
+    /// Chooses the pool of storage threads for a job of this `kind`. A job that changes a `log` which is not
+    /// recovered goes to the pool for recoveries, because it recovers the log first.
+    fn pool_for(&self, log: &Log, kind: Work) -> Work {
+        match (kind, self) {
+            (Work::Append | Work::Rewrite, _) if !log.is_recovered() => Work::Recover,
+            // The logs of a topic all reach `segment.ms` at about the same time. Their syncs would occupy the
+            // threads that other appends need.
+            (Work::Append, Self::Open(writer)) if writer.may_roll_and_sync(log) => Work::Rewrite,
+            _ => kind,
+        }
+    }
+}
+
 /// The last steps of a move to another log directory, which the next use of the log carries out.
 pub(crate) trait PendingSwitch: std::fmt::Debug + Send {
     /// Completes the move, and returns the state from which to open the log. The log stays in its old
@@ -329,20 +343,8 @@ impl Log {
         drop(queue);
 
         let log = Arc::clone(self);
-        let pool = self.pool_for(kind, &state);
+        let pool = state.pool_for(self, kind);
         self.log_dir().storage.run(pool, move || log.drain(pool, state));
-    }
-
-    /// Chooses the pool of storage threads for a job of this `kind`. A job that changes a log which is not
-    /// recovered goes to the pool for recoveries, because it recovers the log first.
-    fn pool_for(&self, kind: Work, state: &WriterState) -> Work {
-        match (kind, state) {
-            (Work::Append | Work::Rewrite, _) if !self.is_recovered() => Work::Recover,
-            // The logs of a topic all reach `segment.ms` at about the same time. Their syncs would occupy the
-            // threads that other appends need.
-            (Work::Append, WriterState::Open(writer)) if writer.may_roll_and_sync(self) => Work::Rewrite,
-            _ => kind,
-        }
     }
 
     /// Returns the number of queued jobs.
@@ -377,7 +379,7 @@ impl Log {
                 return;
             };
 
-            let next_pool = self.pool_for(kind, &state);
+            let next_pool = state.pool_for(&self, kind);
             if next_pool != Work::Append && next_pool != pool {
                 // Slow kinds of work have their own pools, because other logs need this thread.
                 queue.waiting.push_front(QueuedJob { kind, job });

@@ -88,6 +88,23 @@ impl ReadAhead {
     const fn options(&self, cursor: ReadCursor, max_bytes: usize) -> ReadOptions {
         ReadOptions { max_bytes, min_one_batch: false, end: self.end, cursor: Some(cursor) }
     }
+
+    /// Returns how many of these bytes should be loaded now. `position` says where the cursor is in
+    /// `segment`, if that is known.
+    fn missing_bytes(self, log: &Log, segment: &Segment, position: Option<u32>) -> usize {
+        let Self { cursor, bytes, fetch_bytes, .. } = self;
+        match position {
+            _ if bytes == 0 => 0,
+            Some(position) if bytes > fetch_bytes => {
+                let end = position.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
+                let missing = bytes.saturating_sub(segment.ready_bytes(position..end));
+                // Smaller amounts wait, which gives the disk fewer and larger reads.
+                if missing > bytes / 4 { missing } else { 0 }
+            }
+            _ if log.read_needs_disk(cursor.offset(), &self.options(cursor, fetch_bytes)) => bytes,
+            _ => 0,
+        }
+    }
 }
 
 /// The work of one read-ahead that the reader's credit allows.
@@ -143,7 +160,7 @@ impl Log {
         };
 
         let position = at.map(|_| ahead.cursor.position);
-        let missing_bytes = self.missing_bytes(segment, position, ahead);
+        let missing_bytes = ahead.missing_bytes(self, segment, position);
         let is_behind = position.map_or(missing_bytes > 0, |position| !segment.is_near_end(position));
         if !is_behind {
             return false;
@@ -152,23 +169,6 @@ impl Log {
         self.update_stored_high_watermark(segment, ahead.cursor.offset());
         self.queue_read_ahead(segment, ahead, missing_bytes, credit);
         missing_bytes > 0
-    }
-
-    /// Returns how many of the bytes of `ahead` should be loaded now. `position` says where its cursor is in
-    /// `segment`, if that is known.
-    fn missing_bytes(&self, segment: &Segment, position: Option<u32>, ahead: ReadAhead) -> usize {
-        let ReadAhead { cursor, bytes, fetch_bytes, .. } = ahead;
-        match position {
-            _ if bytes == 0 => 0,
-            Some(position) if bytes > fetch_bytes => {
-                let end = position.saturating_add(u32::try_from(bytes).unwrap_or(u32::MAX));
-                let missing = bytes.saturating_sub(segment.ready_bytes(position..end));
-                // Smaller amounts wait, which gives the disk fewer and larger reads.
-                if missing > bytes / 4 { missing } else { 0 }
-            }
-            _ if self.read_needs_disk(cursor.offset(), &ahead.options(cursor, fetch_bytes)) => bytes,
-            _ => 0,
-        }
     }
 
     fn queue_read_ahead(
@@ -184,13 +184,13 @@ impl Log {
             return;
         }
 
-        let log = Arc::clone(self);
+        let job = ReadAheadJob { log: Arc::clone(self), ahead };
         let segment = Arc::clone(segment);
         let credit = Arc::clone(credit);
         self.log_dir().storage.run(Work::ReadAhead, move || {
-            log.open_to_send(&segment);
+            job.open_to_send(&segment);
             if let Some(allowed) = allowed {
-                let ((), disk_bytes) = count_disk_reads(|| log.read_and_drop(ahead, allowed));
+                let ((), disk_bytes) = count_disk_reads(|| job.read_and_drop(allowed));
                 credit.settle(allowed.taken_credit, disk_bytes);
             }
             drop(only_job);
@@ -217,22 +217,30 @@ impl Log {
             }));
         }
     }
+}
 
+/// The part of a read-ahead that runs on a storage thread. Its methods wait for the disk.
+struct ReadAheadJob {
+    log: Arc<Log>,
+    ahead: ReadAhead,
+}
+
+impl ReadAheadJob {
     /// Opens the file of a segment for `sendfile`, unless it is already open. If the file cannot be opened,
     /// the records are sent from the map.
     fn open_to_send(&self, segment: &Arc<Segment>) {
-        let log_dir = self.log_dir();
+        let log_dir = self.log.log_dir();
         if segment.sendable_file().is_some() {
             return;
         }
 
-        let _no_swap = self.swapping.read();
+        let _no_swap = self.log.swapping.read();
         let file =
-            log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.directory(), segment.base_offset()));
+            log_dir.volume.open_to_send(&SegmentFile::Log.path(&self.log.directory(), segment.base_offset()));
         // If the segment was replaced or has left the log, its name may belong to another file by now.
         if let Some(file) = file
             && !segment.is_replaced()
-            && self.has_segment(segment)
+            && self.log.has_segment(segment)
         {
             let file = Arc::new(file);
             segment.set_sendable_file(&file);
@@ -243,22 +251,24 @@ impl Log {
     /// Prepares the segment that a read-ahead has reached at `cursor`, so that the reader's first fetch from
     /// it is sent with `sendfile` and does not wait. That fetch may end at another position than a step of
     /// the read-ahead, and needs the offset index to find that position.
-    fn enter_segment(self: &Arc<Self>, cursor: ReadCursor) {
-        let segments = self.segments().unwrap_or_default();
+    fn enter_segment(&self, cursor: ReadCursor) {
+        let segments = self.log.segments().unwrap_or_default();
         let Some(segment) = cursor.segment_in(&segments).and_then(|at| segments.get(at)) else { return };
 
-        let _ = self.provide(BlockingIo::Index(Arc::clone(segment), SegmentFile::Index, NotLoaded(0)));
-        self.update_stored_high_watermark(segment, cursor.offset());
+        let _ = self.log.provide(BlockingIo::Index(Arc::clone(segment), SegmentFile::Index, NotLoaded(0)));
+        self.log.update_stored_high_watermark(segment, cursor.offset());
         self.open_to_send(segment);
     }
 
     /// Reads the allowed bytes and drops them, which leaves them checked and in the page cache. Ignores
     /// errors, because the reader gets them from its own read.
-    fn read_and_drop(self: &Arc<Self>, ahead: ReadAhead, Allowed { mut bytes, populate, .. }: Allowed) {
+    fn read_and_drop(&self, Allowed { mut bytes, populate, .. }: Allowed) {
+        let ahead = self.ahead;
         let mut cursor = ahead.cursor;
         while bytes > 0 {
             let options = ahead.options(cursor, bytes.min(STEP_BYTES.max(ahead.fetch_bytes)));
-            let Ok(read) = self.retry_read(populate, || self.read_now(cursor.offset, &options)) else {
+            let Ok(read) = self.log.retry_read(populate, || self.log.read_now(cursor.offset, &options))
+            else {
                 return;
             };
             let Some(next) = read.cursor else { return };

@@ -49,13 +49,12 @@ impl Log {
             for segment in segments.iter().filter(|segment| segment.base_offset() < end.get()) {
                 if segment.size_bytes() > 0 {
                     let hole = passed.take();
+                    let search = SegmentSearch { log, segment, from: start };
                     if log.largest_timestamp_of(segment) >= timestamp
-                        && let Some(found) = log.find_in_segment(segment, timestamp, start)?
+                        && let Some(found) = search.first_since(timestamp)?
                     {
                         return match hole {
-                            Some(hole)
-                                if log.find_in_segment(segment, Millis::MIN, start)? == Some(found) =>
-                            {
+                            Some(hole) if search.first_since(Millis::MIN)? == Some(found) => {
                                 Err(hole.error())
                             }
                             _ => Ok((found.offset < end).then_some(found)),
@@ -85,11 +84,12 @@ impl Log {
                 if largest < 0 || best.is_some_and(|best| best.timestamp > largest) {
                     break;
                 }
-                let found = log.find_in_segment(segment, largest, start)?.filter(|found| found.offset < end);
+                let search = SegmentSearch { log, segment, from: start };
+                let found = search.first_since(largest)?.filter(|found| found.offset < end);
                 // The record with the segment's largest timestamp may lie before the log start offset, or at
                 // or after `end`. Then the other batches of the segment must be compared.
                 let found = match found {
-                    None => log.largest_in_segment(segment, start, end.get())?,
+                    None => search.largest_before(end.get())?,
                     found => found,
                 };
                 best = best.into_iter().chain(found).max_by_key(|one| (one.timestamp, Reverse(one.offset)));
@@ -136,26 +136,31 @@ impl Log {
     ) -> Result<Option<TimeEntry>, ReadError> {
         self.retry(|| segment.floor_in(&segment.indexes.times, &holds))
     }
+}
 
-    /// Finds the first record of `segment`, at or after the offset `from`, whose timestamp is at least
-    /// `timestamp`.
-    fn find_in_segment(
-        &self,
-        segment: &Arc<Segment>,
-        timestamp: Millis,
-        from: i64,
-    ) -> Result<Option<FoundOffset>, ReadError> {
+/// A search by timestamp among the records of one segment. Its methods wait for the disk.
+struct SegmentSearch<'a> {
+    log: &'a Log,
+    segment: &'a Arc<Segment>,
+    /// The search ignores the records before this offset.
+    from: i64,
+}
+
+impl SegmentSearch<'_> {
+    /// Finds the first record whose timestamp is at least `timestamp`.
+    fn first_since(&self, timestamp: Millis) -> Result<Option<FoundOffset>, ReadError> {
+        let Self { log, segment, from } = *self;
         // The search can begin at the last index entry with a smaller timestamp, because all batches up to
         // that entry have smaller timestamps too.
-        let floor = self.last_time_entry(segment, |entry| entry.timestamp < timestamp)?;
+        let floor = log.last_time_entry(segment, |entry| entry.timestamp < timestamp)?;
         let begin = floor.map_or(0, |entry| i64::from(entry.relative_offset)) + segment.base_offset();
         let end_position = segment.size_bytes();
-        let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;
-        let mut position = self.retry(|| segment.position_of(&map, begin.max(from)))?;
+        let map = log.retry(|| segment.map(end_position, log.config_ref().segment_bytes))?;
+        let mut position = log.retry(|| segment.position_of(&map, begin.max(from)))?;
         while position < end_position {
-            let header = self.checked_header(segment, &map, position, end_position)?;
+            let header = self.checked_header(&map, position, end_position)?;
             if header.max_timestamp >= timestamp && header.last_offset() >= from {
-                let found = self.find_in_batch(segment, &map, position, &header, timestamp, from)?;
+                let found = self.find_in_batch(&map, position, &header, timestamp)?;
                 if let Some(found) = found.filter(|found| found.timestamp >= timestamp) {
                     return Ok(Some(found));
                 }
@@ -167,45 +172,36 @@ impl Log {
 
     /// Returns the header of the batch at `position`, and fails if that batch is damaged. Without this check,
     /// a damaged timestamp could make a search skip the batch.
-    fn checked_header(
-        &self,
-        segment: &Arc<Segment>,
-        map: &Map,
-        position: u32,
-        end_position: u32,
-    ) -> Result<BatchHeader, ReadError> {
-        let header = self.retry(|| segment.header_at(map, position, end_position))?;
+    fn checked_header(&self, map: &Map, position: u32, end_position: u32) -> Result<BatchHeader, ReadError> {
+        let Self { log, segment, .. } = *self;
+        let header = log.retry(|| segment.header_at(map, position, end_position))?;
         let hole = || segment.holes().into_iter().find(|hole| hole.bytes.contains(&position));
         if hole().is_none()
             && let Some(unchecked) = segment.unchecked(position..next_position(position, &header))
         {
-            self.check(segment, unchecked)?;
+            log.check(segment, unchecked)?;
         }
         hole().map_or(Ok(header), |hole| Err(hole.error()))
     }
 
-    /// Finds the first record with the largest timestamp among the records of `segment` in `from..end`. Reads
-    /// the header of every batch in that range.
-    fn largest_in_segment(
-        &self,
-        segment: &Arc<Segment>,
-        from: i64,
-        end: i64,
-    ) -> Result<Option<FoundOffset>, ReadError> {
+    /// Finds the first record with the largest timestamp among the records before the offset `end`. Reads
+    /// the header of each of their batches.
+    fn largest_before(&self, end: i64) -> Result<Option<FoundOffset>, ReadError> {
+        let Self { log, segment, from } = *self;
         let end_position = segment.size_bytes();
-        let map = self.retry(|| segment.map(end_position, self.config_ref().segment_bytes))?;
-        let mut position = self.retry(|| segment.position_of(&map, from))?;
+        let map = log.retry(|| segment.map(end_position, log.config_ref().segment_bytes))?;
+        let mut position = log.retry(|| segment.position_of(&map, from))?;
 
         let mut largest: Option<(Millis, u32, BatchHeader)> = None;
         while position < end_position {
-            let header = self.retry(|| segment.header_at(&map, position, end_position))?;
+            let header = log.retry(|| segment.header_at(&map, position, end_position))?;
             if header.base_offset >= end {
                 break;
             }
             // The first batch may begin before `from`, and its `max_timestamp` may belong to a deleted
             // record.
             let timestamp = if header.base_offset < from {
-                let left = self.find_in_batch(segment, &map, position, &header, Millis::MAX, from)?;
+                let left = self.find_in_batch(&map, position, &header, Millis::MAX)?;
                 left.map_or(-1, |left| left.timestamp)
             } else {
                 header.max_timestamp
@@ -217,21 +213,20 @@ impl Log {
         }
 
         let Some((timestamp, position, header)) = largest else { return Ok(None) };
-        self.find_in_batch(segment, &map, position, &header, timestamp, from)
+        self.find_in_batch(&map, position, &header, timestamp)
     }
 
     /// Loads the batch at `position`, and searches its records with the function [`find_in_batch`].
     fn find_in_batch(
         &self,
-        segment: &Arc<Segment>,
         map: &Map,
         position: u32,
         header: &BatchHeader,
         timestamp: Millis,
-        from: i64,
     ) -> Result<Option<FoundOffset>, ReadError> {
+        let Self { log, segment, from } = *self;
         map.populate(position as usize..next_position(position, header) as usize)
-            .map_err(|error| self.read_failed(segment, error))?;
+            .map_err(|error| log.read_failed(segment, error))?;
 
         let damaged = |reason: String| ReadError::Damaged {
             segment: offset(segment.base_offset()),
@@ -240,7 +235,7 @@ impl Log {
         };
         match segment.batch_at(map, position) {
             Some((header, bytes)) => {
-                find_in_batch(&header, &bytes, timestamp, from, &self.config_ref()).map_err(damaged)
+                find_in_batch(&header, &bytes, timestamp, from, &log.config_ref()).map_err(damaged)
             }
             // A truncation has removed the batch since the caller read its header.
             None if next_position(position, header) > segment.size_bytes() => Ok(None),
@@ -316,8 +311,9 @@ mod tests {
         let segment = Arc::clone(&log.segments().unwrap()[0]);
         let size = segment.size_bytes();
         let map = log.retry(|| segment.map(size, size)).unwrap();
-        let header = log.checked_header(&segment, &map, 0, size).unwrap();
-        let find = || log.find_in_batch(&segment, &map, 0, &header, NOW, 0);
+        let search = SegmentSearch { log: &log, segment: &segment, from: 0 };
+        let header = search.checked_header(&map, 0, size).unwrap();
+        let find = || search.find_in_batch(&map, 0, &header, NOW);
         assert!(find().unwrap().is_some());
 
         let file = File::options().write(true).open(fixture.file(&SegmentFile::Log.name(0))).unwrap();

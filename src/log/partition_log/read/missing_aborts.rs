@@ -30,14 +30,15 @@ use crate::segment::{BlockingIo, Segment};
 const STRIDE_BYTES: u32 = 256 << 10;
 
 /// Follows transactions through the batches of a log.
-struct Walk {
+struct Walk<'a> {
+    log: &'a Log,
     /// The walk has seen the batches before this offset.
     next: i64,
     /// For each producer whose marker is still to come, the offset of its first batch in this walk.
     open: HashMap<i64, i64>,
 }
 
-impl Walk {
+impl Walk<'_> {
     /// Returns the offset before which the walk has seen the marker of each transactional record.
     fn decided_end(&self) -> i64 {
         self.open.values().copied().fold(self.next, i64::min)
@@ -60,51 +61,36 @@ impl Walk {
         let marker = batch.get(BATCH_HEADER_BYTES..).and_then(|body| EndMarker::read(header, body));
         has_records && marker.is_some_and(|marker| !marker.commits) && header.verify_crc(batch).is_ok()
     }
-}
 
-impl Log {
-    /// Rebuilds each `.txnindex` that lacks an aborted transaction with records at these `offsets`.
-    pub(super) fn restore_missing_aborts(&self, offsets: Range<i64>) -> Result<(), ReadError> {
-        let Some(first) = self.segment_to_walk(offsets.start)? else { return Ok(()) };
-        if first.are_aborts_compared(&offsets) {
-            return Ok(());
-        }
-
-        let end = self.walk_to_markers(&offsets)?;
-        // Remember the result, or each fetch within a long transaction would walk to its marker again.
-        first.note_aborts_compared(offsets.start..end);
-        Ok(())
-    }
-
-    /// Follows the transactions with records at `offsets` to their markers, and rebuilds each `.txnindex`
+    /// Follows the transactions with records before `end` to their markers, and rebuilds each `.txnindex`
     /// that lacks one of them. Returns the offset up to which no further walk is needed.
-    fn walk_to_markers(&self, offsets: &Range<i64>) -> Result<i64, ReadError> {
-        let mut walk = Walk { next: offsets.start, open: HashMap::new() };
-        while walk.decided_end() < offsets.end {
-            let from = walk.next;
-            let Some(segment) = self.segment_to_walk(from)? else { return Ok(i64::MAX) };
+    fn follow(mut self, end: i64) -> Result<i64, ReadError> {
+        while self.decided_end() < end {
+            let from = self.next;
+            let Some(segment) = self.next_segment()? else { return Ok(i64::MAX) };
 
             // A long walk must not let the log be closed as idle.
-            self.touch();
-            let walked = self.walk_stride(&segment, &mut walk);
+            self.log.touch();
+            let walked = self.stride(&segment);
             match walked.and_then(|markers| self.rebuild_unless_listed(&segment, &markers)) {
                 // Damage stops only the readers that reach it.
                 Ok(()) | Err(ReadError::Damaged { .. }) => {}
                 Err(error) => return Err(error),
             }
 
-            if walk.next == from && self.has_segment(&segment) {
+            if self.next == from && self.log.has_segment(&segment) {
                 let after_hole = segment.hole_ahead_of(from).map(|hole| hole.offsets.end);
-                walk.next = after_hole.filter(|end| *end > from).unwrap_or_else(|| segment.end_offset());
+                self.next = after_hole.filter(|after| *after > from).unwrap_or_else(|| segment.end_offset());
             }
         }
-        Ok(walk.decided_end())
+        Ok(self.decided_end())
     }
 
-    /// Returns the first segment that ends after `offset`. Returns `None` if no `.txnindex` can lack an abort
-    /// marker at or after `offset`, so that no walk is needed.
-    fn segment_to_walk(&self, offset: i64) -> Result<Option<Arc<Segment>>, ReadError> {
-        let segments = self.segments().ok_or_else(|| self.why_closed())?;
+    /// Returns the segment in which the walk continues. Returns `None` if no `.txnindex` can lack an abort
+    /// marker from there on, so that no walk is needed.
+    fn next_segment(&self) -> Result<Option<Arc<Segment>>, ReadError> {
+        let offset = self.next;
+        let segments = self.log.segments().ok_or_else(|| self.log.why_closed())?;
         let first = segments.partition_point(|segment| segment.end_offset() <= offset);
 
         let ahead = segments.get(first..).expect("a search ends within the segments");
@@ -112,22 +98,22 @@ impl Log {
         Ok(if is_unconfirmed { ahead.first().cloned() } else { None })
     }
 
-    /// Continues a walk for [`STRIDE_BYTES`], or for one batch if that batch is larger. Returns the offsets
+    /// Continues the walk for [`STRIDE_BYTES`], or for one batch if that batch is larger. Returns the offsets
     /// of the markers that abort records which the walk has seen.
-    fn walk_stride(&self, segment: &Arc<Segment>, walk: &mut Walk) -> Result<Vec<i64>, ReadError> {
+    fn stride(&mut self, segment: &Arc<Segment>) -> Result<Vec<i64>, ReadError> {
         let mut markers = Vec::new();
-        let Some((map, position)) = self.retry(|| self.map_stride(segment, walk.next))? else {
+        let Some((map, position)) = self.log.retry(|| self.map_stride(segment, self.next))? else {
             return Ok(markers);
         };
 
         let options =
             ScanOptions { end_offset: segment.end_offset(), ..ScanOptions::known(segment.base_offset()) };
         let scanned = scan_from(&map, position, options, |header, batch| {
-            if walk.add(header, batch) {
+            if self.add(header, batch) {
                 markers.push(header.last_offset());
             }
         });
-        scanned.map_err(|error| self.read_failed(segment, error))?;
+        scanned.map_err(|error| self.log.read_failed(segment, error))?;
         Ok(markers)
     }
 
@@ -136,11 +122,11 @@ impl Log {
     /// segment has no such batch, or has left the log.
     fn map_stride(&self, segment: &Arc<Segment>, from: i64) -> Result<Option<(Map, u32)>, BlockingIo> {
         let size = segment.size_bytes();
-        if size == 0 || !self.has_segment(segment) {
+        if size == 0 || !self.log.has_segment(segment) {
             return Ok(None);
         }
 
-        let map = segment.map(size, self.config_ref().segment_bytes)?;
+        let map = segment.map(size, self.log.config_ref().segment_bytes)?;
         let position = segment.position_of(&map, from)?;
         if position >= size {
             return Ok(None);
@@ -161,8 +147,8 @@ impl Log {
         let has_all = |listed: &[AbortedTransaction]| {
             markers.iter().all(|marker| listed.binary_search_by_key(marker, |one| one.last_offset).is_ok())
         };
-        let must_rebuild = self.retry(|| match segment.with_aborted(has_all) {
-            _ if !self.has_segment(segment) => Ok(false),
+        let must_rebuild = self.log.retry(|| match segment.with_aborted(has_all) {
+            _ if !self.log.has_segment(segment) => Ok(false),
             Some(has_all) => Ok(!has_all),
             None => Err(BlockingIo::Segment(Arc::clone(segment))),
         })?;
@@ -170,6 +156,22 @@ impl Log {
             return Ok(());
         }
 
-        self.load(segment, || rebuild_aborted(self, &self.segments_to_replay()?, segment))
+        self.log.load(segment, || rebuild_aborted(self.log, &self.log.segments_to_replay()?, segment))
+    }
+}
+
+impl Log {
+    /// Rebuilds each `.txnindex` that lacks an aborted transaction with records at these `offsets`.
+    pub(super) fn restore_missing_aborts(&self, offsets: Range<i64>) -> Result<(), ReadError> {
+        let walk = Walk { log: self, next: offsets.start, open: HashMap::new() };
+        let Some(first) = walk.next_segment()? else { return Ok(()) };
+        if first.are_aborts_compared(&offsets) {
+            return Ok(());
+        }
+
+        let end = walk.follow(offsets.end)?;
+        // Remember the result, or each fetch within a long transaction would walk to its marker again.
+        first.note_aborts_compared(offsets.start..end);
+        Ok(())
     }
 }

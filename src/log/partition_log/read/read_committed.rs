@@ -47,6 +47,17 @@ impl UnstableOffsets {
             from: first.unwrap_or(i64::MAX).into(),
         }
     }
+
+    /// Returns the first offset of the first transaction that has no marker yet.
+    pub fn first_open(&self) -> Option<i64> {
+        self.transactions.lock().as_ref()?.first_open()
+    }
+
+    /// Returns the offset since which some transaction has been open at all times, or `None` if no
+    /// transaction is open. The true offset may be lower, as [`OngoingTransactions::open_since`] explains.
+    pub fn open_since(&self) -> Option<i64> {
+        self.transactions.lock().as_ref()?.open_since()
+    }
 }
 
 impl Log {
@@ -70,17 +81,6 @@ impl Log {
 
         // `first` is -1 if the log must be opened to find its transactions.
         offset(first.max(self.log_start_offset().get())).min(high_watermark)
-    }
-
-    /// Returns the first offset of the first transaction that has no marker yet.
-    pub(crate) fn first_undecided(&self) -> Option<i64> {
-        self.undecided.transactions.lock().as_ref()?.first_open()
-    }
-
-    /// Returns the offset since which some transaction has been open at all times, or `None` if no
-    /// transaction is open. The true offset may be lower, as [`OngoingTransactions::open_since`] explains.
-    pub(crate) fn undecided_since(&self) -> Option<i64> {
-        self.undecided.transactions.lock().as_ref()?.open_since()
     }
 
     /// Returns the present list of segments. [`Log::has_segments`] tells later whether the list has changed.

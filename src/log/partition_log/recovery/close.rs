@@ -157,7 +157,7 @@ impl Writing<'_, WriterState> {
             size_bytes: log.size_bytes(),
             first_largest_timestamp: log.first_largest_timestamp.load(Ordering::Relaxed),
             epochs: log.epoch_entries(),
-            first_undecided: log.first_undecided(),
+            first_undecided: log.undecided.first_open(),
         })
     }
 }
@@ -173,7 +173,7 @@ impl Writing<'_> {
         }
 
         self.finish_segment().map_err(failed)?;
-        log.note_names_changed();
+        log.syncs.note_names_changed();
         log.sync_now()?;
         Ok(())
     }

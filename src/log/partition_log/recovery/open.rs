@@ -188,7 +188,7 @@ impl Writing<'_, WriterState> {
         // `start` to the first segment.
         let is_certain = log.log_dir().checkpoints.lock().log_starts_are_certain();
         let start = if is_certain { start } else { start.max(first_base) };
-        log.change_epochs(|epochs| {
+        log.epochs.change(|epochs| {
             let cut = epochs.truncate_from_end(end);
             epochs.truncate_from_start(start) || cut
         });
@@ -207,7 +207,7 @@ impl Writing<'_, WriterState> {
         if recovered.is_as_closed(log) {
             recovered.writer.note_unchanged();
         } else {
-            log.note_names_changed();
+            log.syncs.note_names_changed();
         }
         debug!(partition = %log.partition(), start, end, recovery_point, "log recovered");
         Ok(recovered)
@@ -220,7 +220,7 @@ impl Writing<'_, WriterState> {
         remove_derived_files(log)?;
         // If the empty log kept its last leader epoch from a clean stop, it would refuse the leader's records
         // of older epochs.
-        log.change_epochs(Epochs::clear);
+        log.epochs.change(Epochs::clear);
         if log.recovery_point().get() > start {
             log.store_offset(Checkpoint::RecoveryPoint, offset(start))?;
         }
@@ -263,7 +263,7 @@ impl<W> Writing<'_, W> {
         let log = self.log;
         log.log_dir().volume.create_directory(&log.directory())?;
         log.log_dir().root_dirty.store(true, Ordering::Release);
-        log.note_names_changed();
+        log.syncs.note_names_changed();
         self.clear_list()?;
         write_topic_id(log)?;
         let writer = self.create_segment(base_offset)?;
@@ -276,7 +276,7 @@ impl<W> Writing<'_, W> {
         let log = self.log;
         let path = SegmentFile::Log.path(&log.directory(), base_offset);
         let file = log.log_dir().volume.create_file(&path)?;
-        log.note_names_changed();
+        log.syncs.note_names_changed();
         Ok(self.writer_after(Arc::new(file), Scan::of_empty(base_offset), 0))
     }
 
@@ -316,7 +316,7 @@ impl<W> Writing<'_, W> {
         let directory = log.directory();
         let paths = kinds.iter().map(|kind| kind.path(&directory, base));
         log.log_dir().delete_files(permit, paths, log.config_ref().file_delete_delay_ms)?;
-        log.note_names_changed();
+        log.syncs.note_names_changed();
         Ok(())
     }
 

@@ -69,7 +69,8 @@ impl Log {
             segment.base_offset() < offsets.end && offsets.start < segment.end_offset()
         };
         for segment in segments.iter().filter(chosen).filter(|segment| segment.size_bytes() > 0) {
-            match self.scrub_segment(segment, goes_on) {
+            let scrub = SegmentScrub { log: self, segment };
+            match scrub.run(goes_on) {
                 // The segment has left the log. If the cleaner has replaced it, the cleaner has also checked
                 // it.
                 Err(_) if self.is_open() && !self.has_segment(segment) => {}
@@ -79,21 +80,27 @@ impl Log {
         }
         Ok(())
     }
+}
 
-    fn scrub_segment(
-        &self,
-        segment: &Arc<Segment>,
-        goes_on: &mut impl FnMut(u32) -> bool,
-    ) -> Result<(), ReadError> {
+/// The scrub of one segment.
+struct SegmentScrub<'a> {
+    log: &'a Log,
+    segment: &'a Arc<Segment>,
+}
+
+impl SegmentScrub<'_> {
+    /// Checks the segment in steps, and records its holes. [`Log::scrub`] describes `goes_on`.
+    fn run(&self, goes_on: &mut impl FnMut(u32) -> bool) -> Result<(), ReadError> {
+        let Self { log, segment } = *self;
         if segment.is_sealed() {
             // An existing map stays readable after its file was removed, so the scan alone would not notice a
             // missing file.
-            self.provide(BlockingIo::Segment(Arc::clone(segment)))?;
+            log.provide(BlockingIo::Segment(Arc::clone(segment)))?;
         }
 
         // The end is read only once, because the active segment may grow faster than it is checked.
         let (end_offset, size) = segment.tail();
-        let gaps = self.may_have_gaps();
+        let gaps = log.may_have_gaps();
         let options = ScanOptions {
             verify_from: i64::MIN,
             gaps,
@@ -103,7 +110,7 @@ impl Log {
         let mut found = Scan::of_empty(segment.base_offset());
         while found.end.position < size {
             let from = found.end.position;
-            found = self.scan_stride(segment, found, size, options)?;
+            found = self.scan_stride(found, size, options)?;
             if !goes_on(found.end.position - from) {
                 return Err(Unusable::Closed.into());
             }
@@ -113,29 +120,24 @@ impl Log {
         }
 
         let is_whole = found.end.position == size && (gaps || found.end.offset == end_offset);
-        let has_known_epoch = self.latest_epoch().is_none_or(|latest| found.epoch <= latest);
+        let has_known_epoch = log.latest_epoch().is_none_or(|latest| found.epoch <= latest);
         if is_whole
             && has_known_epoch
             && !segment.listed_end().is_some_and(|listed| listed.contradicts(&found.end))
         {
             return Ok(());
         }
-        self.check(segment, 0..segment.size_bytes())
+        log.check(segment, 0..segment.size_bytes())
     }
 
     /// Continues a scan for [`STRIDE_BYTES`], or for one batch if that is larger.
-    fn scan_stride(
-        &self,
-        segment: &Arc<Segment>,
-        found: Scan,
-        size: u32,
-        options: ScanOptions,
-    ) -> Result<Scan, ReadError> {
+    fn scan_stride(&self, found: Scan, size: u32, options: ScanOptions) -> Result<Scan, ReadError> {
+        let Self { log, segment } = *self;
         // An idle log would be closed, and would forget the holes that were found.
-        self.touch();
+        log.touch();
         let from = found.end.position;
-        let map = self.retry(|| segment.map(size, size))?;
-        if segment.size_bytes() < size || !self.has_segment(segment) {
+        let map = log.retry(|| segment.map(size, size))?;
+        if segment.size_bytes() < size || !log.has_segment(segment) {
             return Err(Unusable::Closed.into());
         }
 
@@ -143,10 +145,10 @@ impl Log {
         // which would hide from them that the pages were evicted.
         let stride_end = from.saturating_add(STRIDE_BYTES).min(size);
         segment.forget_checks_if_evicted(&map, from..stride_end);
-        let first = self.retry(|| segment.header_at(&map, from, size));
+        let first = log.retry(|| segment.header_at(&map, from, size));
         let end = first.map_or(stride_end, |first| next_position(from, &first).max(stride_end));
 
         let scanned = resume(&map.first(end as usize), found, options, |_, _| {});
-        scanned.map_err(|error| self.read_failed(segment, error))
+        scanned.map_err(|error| log.read_failed(segment, error))
     }
 }

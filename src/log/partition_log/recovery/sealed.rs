@@ -107,7 +107,7 @@ pub(super) fn remove_foreign_batches(log: &Log, base: i64, end: i64) -> io::Resu
         // The batches must be removed now: once the old directory is deleted, nothing shows that the file was
         // shared.
         gate::cut_copy(&Permit::UNUSED, volume, &path, position)?;
-        log.note_names_changed();
+        log.syncs.note_names_changed();
     }
     Ok(())
 }

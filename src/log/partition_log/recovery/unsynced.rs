@@ -267,7 +267,7 @@ impl Recovery<'_> {
     fn finish(self, writer: Writer) -> io::Result<Opened> {
         let log = self.writing.log;
         let has_row = self.has_resumed_at(&writer.end);
-        log.change_epochs(|known| {
+        log.epochs.change(|known| {
             *known = self.epochs;
             true
         });

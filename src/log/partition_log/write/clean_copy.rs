@@ -83,7 +83,7 @@ impl Log {
     /// not noted this leader's compaction.
     pub fn end_of_clean_copy(&self, epoch: LeaderEpoch) -> Offset {
         match self.clean_copy_from(epoch) {
-            Some(copy) if self.log_end_offset().get() < copy.end && self.first_undecided().is_none() => {
+            Some(copy) if self.log_end_offset().get() < copy.end && self.undecided.first_open().is_none() => {
                 offset(copy.end)
             }
             _ => Offset::ZERO,
@@ -98,7 +98,7 @@ impl Log {
             return start;
         }
 
-        self.undecided_since().map_or(self.log_end_offset(), offset).max(start)
+        self.undecided.open_since().map_or(self.log_end_offset(), offset).max(start)
     }
 
     /// Returns how far the leaders had compacted their logs when this replica copied from them. Returns

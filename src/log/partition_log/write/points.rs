@@ -36,6 +36,34 @@ struct Point {
     row: Option<Row>,
 }
 
+impl Point {
+    /// Writes the parts of the point in their order: the indexes, the producer snapshot, the row.
+    fn store(&self, log: &Log, files: &FilesGuard<'_>, segment: &Segment) -> io::Result<()> {
+        let index_files = log.index_files();
+        let has_indexes = index_files.store(files, segment)?;
+
+        // ORDER: the aborted transactions are stored before the snapshot. Recovery takes a snapshot as proof
+        // that they are on the disk, also in earlier versions of ketcd.
+        index_files.store_aborted(segment, self.offset)?;
+        let location = log.location();
+        location
+            .volume
+            .write_unless_full(&location.path(SegmentFile::Snapshot, self.offset), &self.snapshot)?;
+
+        let row = if has_indexes { self.row.as_ref() } else { None };
+        let added = log.list.add_point(&location, self.offset, row, log.log_dir().clock.elapsed());
+
+        // Old snapshots are removed even after an error: they must not pile up while the list cannot be
+        // written.
+        if let Some(segments) = log.segments() {
+            let shortened = log.list.shorten(&location, &segments);
+            let removed = log.list.remove_old_points(&location, &segments, log.high_watermark().get());
+            log.report_optional(shortened.and(removed));
+        }
+        added
+    }
+}
+
 impl Writer {
     pub fn is_point_due(&self) -> bool {
         self.end.position >= self.next_point
@@ -80,7 +108,7 @@ impl Writing<'_> {
     pub fn write_point(&mut self) -> io::Result<()> {
         let point = self.capture_point();
         let files = self.writer.segment.indexes.lock_files().ok_or(io::ErrorKind::NotFound)?;
-        self.log.store_point(&files, &self.writer.segment, &point)
+        point.store(self.log, &files, &self.writer.segment)
     }
 
     /// Writes a point again after the write of a point has failed. Waits for the disk. Fails while a storage
@@ -153,35 +181,9 @@ impl Log {
         }
 
         match point {
-            Some(point) => self.store_point(&files, segment, &point),
+            Some(point) => point.store(self, &files, segment),
             None => self.index_files().store(&files, segment).map(drop),
         }
-    }
-
-    /// Writes the parts of a point in their order: the indexes, the producer snapshot, the row.
-    fn store_point(&self, files: &FilesGuard<'_>, segment: &Segment, point: &Point) -> io::Result<()> {
-        let index_files = self.index_files();
-        let has_indexes = index_files.store(files, segment)?;
-
-        // ORDER: the aborted transactions are stored before the snapshot. Recovery takes a snapshot as proof
-        // that they are on the disk, also in earlier versions of ketcd.
-        index_files.store_aborted(segment, point.offset)?;
-        let location = self.location();
-        location
-            .volume
-            .write_unless_full(&location.path(SegmentFile::Snapshot, point.offset), &point.snapshot)?;
-
-        let row = if has_indexes { point.row.as_ref() } else { None };
-        let added = self.list.add_point(&location, point.offset, row, self.log_dir().clock.elapsed());
-
-        // Old snapshots are removed even after an error: they must not pile up while the list cannot be
-        // written.
-        if let Some(segments) = self.segments() {
-            let shortened = self.list.shorten(&location, &segments);
-            let removed = self.list.remove_old_points(&location, &segments, self.high_watermark().get());
-            self.report_optional(shortened.and(removed));
-        }
-        added
     }
 
     /// Whether the caller should sync the log now, so that a recent point counts after a power failure.

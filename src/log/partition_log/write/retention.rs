@@ -217,7 +217,7 @@ impl Writing<'_, WriterState> {
         let permit = log.permit(reason, log.log_start_offset().get()..start.get())?;
         self.set_log_start(&permit, start.get());
         self.append_notes(Notes { log_start: Some(log.log_start_offset().get()), ..Notes::default() });
-        log.change_epochs(|epochs| epochs.truncate_from_start(start.get()));
+        log.epochs.change(|epochs| epochs.truncate_from_start(start.get()));
         if log.config_ref().remote_storage_enable {
             // A tiered log may be on a small disk, so its segments are deleted at once. After a failure, the
             // next retention check tries again.
@@ -312,7 +312,7 @@ impl Writing<'_> {
         // ORDER: readers stop finding the segments before their files are removed.
         self.set_log_start(&permit, start);
         self.set_segments(Some(kept.to_vec()));
-        log.change_epochs(|epochs| epochs.truncate_from_start(log.log_start_offset().get()));
+        log.epochs.change(|epochs| epochs.truncate_from_start(log.log_start_offset().get()));
         let [records, indexes @ ..] = SegmentFile::ALL;
         for (at, segment) in deleted.iter().enumerate() {
             if let Err(error) = self.remove_files(&permit, segment.base_offset(), &[records]) {

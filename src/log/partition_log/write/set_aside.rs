@@ -234,7 +234,7 @@ impl Writing<'_> {
         *self.writer = self.create(at.get())?;
         self.set_undecided(OngoingTransactions::default());
         self.set_segments(Some(vec![Arc::clone(&self.writer.segment)]));
-        log.change_epochs(Epochs::clear);
+        log.epochs.change(Epochs::clear);
         log.size_bytes.store(0, Ordering::Relaxed);
         Ok(())
     }

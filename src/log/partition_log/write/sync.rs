@@ -6,7 +6,7 @@ use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ketcd_base::sys::DataFile;
 use ketcd_base::types::{MaybeFuture, Millis, Offset};
-use parking_lot::Mutex;
+use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
 use crate::background::io_threads::Work;
@@ -29,6 +29,13 @@ pub(crate) struct Syncs {
     /// Whether the log was removed, so that the name of its directory may belong to another log. The value
     /// changes only under the lock `running`.
     pub removed: AtomicBool,
+}
+
+impl Syncs {
+    /// Makes the next sync include the partition's directory, because a file name in it has changed.
+    pub fn note_names_changed(&self) {
+        self.directory_dirty.store(true, Ordering::Release);
+    }
 }
 
 /// The callers that wait for the next sync. The appends in flight for this partition limit their number.
@@ -126,7 +133,7 @@ impl Log {
     /// - [`Unusable::Offline`] if the sync fails, which takes the log directory offline (rule S4).
     /// - [`Unusable::Closed`] if the log was removed, or was closed with unsynced records.
     pub(crate) fn sync_now(&self) -> Result<Offset, Unusable> {
-        let _one_at_a_time = self.syncs.running.lock();
+        let syncing = Syncing { log: self, _one_at_a_time: self.syncs.running.lock() };
         // A log that was closed after a failed operation may have unsynced records, but no open file to sync.
         let is_unfinished = !self.is_open() && self.recovery_point() < self.log_end_offset();
         if self.is_removed() || is_unfinished {
@@ -137,46 +144,16 @@ impl Log {
         // lie below `end`, and the sync covers them.
         let unsynced_bytes = self.syncs.unsynced_bytes.swap(0, Ordering::AcqRel);
         let end = self.log_end_offset();
-        self.sync_all().inspect_err(|error| {
+        syncing.sync_all().inspect_err(|error| {
             self.note_not_written(Attempt::Sync, error);
             // The next sync reports these bytes.
             self.syncs.unsynced_bytes.fetch_add(unsynced_bytes, Ordering::AcqRel);
         })?;
         if self.is_recovered() {
             self.recovery_point.fetch_max(end.get(), Ordering::AcqRel);
-            self.publish_synced(end, unsynced_bytes);
+            syncing.publish_synced(end, unsynced_bytes);
         }
         Ok(end)
-    }
-
-    fn sync_all(&self) -> Result<(), Unusable> {
-        self.sync_files()?;
-
-        // ORDER: sync file contents before file names (rule S10).
-        let has_new_names = self.syncs.directory_dirty.swap(false, Ordering::AcqRel);
-        let synced = self.sync_epochs_and_names(has_new_names);
-        if has_new_names && synced.is_err() {
-            self.note_names_changed();
-        }
-        synced
-    }
-
-    fn sync_files(&self) -> Result<(), Unusable> {
-        let segments = self.segments_ref();
-        let segments = segments.as_ref().map(|all| all.as_slice()).unwrap_or_default();
-        // Every unsynced segment still has an open file. They need not be neighbours, because a segment that
-        // the cleaner has written and synced may lie between them.
-        let unsynced: Vec<_> =
-            segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
-        let last = unsynced.len().saturating_sub(1);
-        for (number, (segment, file)) in unsynced.iter().enumerate() {
-            self.sync_segment(segment, file)?;
-            if number < last {
-                segment.close_file();
-                self.log_dir().count_maps_of(segment);
-            }
-        }
-        Ok(())
     }
 
     /// Syncs the records of a segment, and also its time index if the segment is sealed.
@@ -190,22 +167,68 @@ impl Log {
         }
         Ok(())
     }
+}
 
+/// One running sync. While it exists, no other thread syncs or truncates the log.
+struct Syncing<'a> {
+    log: &'a Log,
+    _one_at_a_time: MutexGuard<'a, ()>,
+}
+
+impl Syncing<'_> {
+    /// Syncs the records, the leader epochs and the file names of the log.
+    fn sync_all(&self) -> Result<(), Unusable> {
+        self.sync_files()?;
+
+        // ORDER: sync file contents before file names (rule S10).
+        let has_new_names = self.log.syncs.directory_dirty.swap(false, Ordering::AcqRel);
+        let synced = self.sync_epochs_and_names(has_new_names);
+        if has_new_names && synced.is_err() {
+            self.log.syncs.note_names_changed();
+        }
+        synced
+    }
+
+    /// Syncs each segment that has an open file, and closes these files except the last.
+    fn sync_files(&self) -> Result<(), Unusable> {
+        let segments = self.log.segments_ref();
+        let segments = segments.as_ref().map(|all| all.as_slice()).unwrap_or_default();
+        // Every unsynced segment still has an open file. They need not be neighbours, because a segment that
+        // the cleaner has written and synced may lie between them.
+        let unsynced: Vec<_> =
+            segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
+        let last = unsynced.len().saturating_sub(1);
+        for (number, (segment, file)) in unsynced.iter().enumerate() {
+            self.log.sync_segment(segment, file)?;
+            if number < last {
+                segment.close_file();
+                self.log.log_dir().count_maps_of(segment);
+            }
+        }
+        Ok(())
+    }
+
+    /// Writes the leader epochs if they have changed, and syncs the directories that have new names.
     fn sync_epochs_and_names(&self, has_new_names: bool) -> Result<(), Unusable> {
-        let log_dir = self.log_dir();
+        let log_dir = self.log.log_dir();
         let failed = |error| log_dir.fail_unless_temporary("sync of a directory", error);
 
         // ORDER: the epochs are written before the recovery point rises, because recovery looks for missing
         // epochs only in the batches above that point.
-        let has_synced_names = self.write_epochs()?;
+        let has_synced_names = self.log.write_epochs()?;
         if has_new_names && !has_synced_names {
-            log_dir.volume.sync_directory(&self.directory()).map_err(failed)?;
+            log_dir.volume.sync_directory(&self.log.directory()).map_err(failed)?;
         }
         log_dir.sync_root().map_err(failed)
     }
 
-    /// Makes the next sync include the partition's directory, because a file name in it has changed.
-    pub(crate) fn note_names_changed(&self) {
-        self.syncs.directory_dirty.store(true, Ordering::Release);
+    /// Tells the listener of [`Log::on_append`] that `size_bytes` of appends, and all records before `end`,
+    /// are now synced.
+    fn publish_synced(&self, end: Offset, size_bytes: usize) {
+        if size_bytes > 0
+            && let Some(listener) = self.log.appended.get()
+        {
+            listener(end.max(self.log.high_watermark()), size_bytes);
+        }
     }
 }

@@ -75,7 +75,7 @@ impl Writing<'_, WriterState> {
             }
             // An epoch that began at the log's end and has no record is not in the leader's log either.
             let log_end = open.writer.end.offset;
-            open.log.change_epochs(|epochs| epochs.truncate_from_end(log_end));
+            open.log.epochs.change(|epochs| epochs.truncate_from_end(log_end));
             Ok(())
         })
     }
@@ -156,7 +156,7 @@ impl Writing<'_> {
             sync(self.writer)?;
         }
 
-        log.change_epochs(|epochs| epochs.truncate_from_end(new_end));
+        log.epochs.change(|epochs| epochs.truncate_from_end(new_end));
         self.set_offsets(start.get(), new_end, recovery_point);
         self.recount();
         log.write_epochs()?;
@@ -179,7 +179,7 @@ impl Writing<'_> {
         log.store_offset(Checkpoint::LogStart, at)?;
         self.set_log_start(permit, at.get());
         self.replace_segments(permit, at.get())?;
-        log.change_epochs(Epochs::clear);
+        log.epochs.change(Epochs::clear);
         self.set_offsets(at.get(), at.get(), at.get());
         self.recount();
         info!(partition = %log.partition(), start = %at, "log cleared and restarted");
