@@ -207,7 +207,7 @@ fn modified_ms(log: &Log, segment: &Segment) -> Option<Millis> {
 /// Returns the time from which `max.compaction.lag.ms` counts for a segment: the timestamp of its first
 /// batch. If that batch has no timestamp, or one in the future, the modification time of the file counts.
 fn first_written(log: &Log, segment: &Segment) -> Option<Millis> {
-    if let Some(known) = segment.first_written.get() {
+    if let Some(known) = segment.timestamps.first_written.get() {
         return Some(*known);
     }
 
@@ -223,5 +223,5 @@ fn first_written(log: &Log, segment: &Segment) -> Option<Millis> {
     let now = log_dir.clock.latest_ms();
     let written =
         if (0..=now).contains(&timestamp) { timestamp } else { modified_ms(log, segment)?.min(now) };
-    Some(*segment.first_written.get_or_init(|| written))
+    Some(*segment.timestamps.first_written.get_or_init(|| written))
 }

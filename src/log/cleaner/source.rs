@@ -124,7 +124,7 @@ impl Source {
             std::io::ErrorKind::NotFound => bad(0, "the file of the segment is missing"),
             _ => Stopped::Unusable(log.log_dir().write_error("cleaning", error)),
         };
-        let file = match segment.file() {
+        let file = match segment.file.handle() {
             Some(file) => file,
             None => Arc::new(log.log_dir().volume.open_file(&path).map_err(failed)?),
         };

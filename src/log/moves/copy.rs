@@ -251,7 +251,7 @@ fn open_source(log: &Log, segment: &Segment) -> io::Result<Arc<DataFile>> {
         return Err(ErrorKind::NotFound.into());
     }
     let path = SegmentFile::Log.path(&log.directory(), segment.base_offset());
-    segment.file().map_or_else(|| log.log_dir().volume.open_file(&path).map(Arc::new), Ok)
+    segment.file.handle().map_or_else(|| log.log_dir().volume.open_file(&path).map(Arc::new), Ok)
 }
 
 #[cfg(test)]
@@ -271,9 +271,9 @@ mod tests {
         let mut catch_up = |log: &Log| copy.catch_up(log, false, |_, _| Ok(())).unwrap();
         let active = Arc::clone(log.segments().unwrap().last().unwrap());
         // A roll that fails when it writes the index files.
-        active.seal(active.size_bytes()).unwrap();
+        active.file.seal(active.size_bytes()).unwrap();
         catch_up(&log);
-        active.unseal();
+        active.file.unseal();
         append_ok(&log, batch(NOW, &[b"later"]));
         seal(&log);
         catch_up(&log);

@@ -82,7 +82,7 @@ impl<'a> IndexFiles<'a> {
     /// Durably writes the segment's transactions that were aborted before `end` to its `.txnindex`. A segment
     /// without such transactions has no file. Does nothing if the transactions are not in memory.
     pub fn store_aborted(&self, segment: &Segment, end: i64) -> io::Result<()> {
-        let bytes = segment.with_aborted(|all| {
+        let bytes = segment.aborts.with_loaded(|all| {
             let count = all.partition_point(|aborted| aborted.last_offset < end);
             let (before_end, _) = all.split_at(count);
             transactions::encode_index(before_end)

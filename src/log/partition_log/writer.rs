@@ -103,7 +103,7 @@ impl Writer {
     /// file, and its leader epoch is noted already. `header` must have the final base offset.
     pub fn has_room(&self, header: &BatchHeader, size: usize, now: Millis, config: &TopicConfig) -> bool {
         let needed = self.end.position as usize + size;
-        needed <= self.segment.file_bytes() as usize
+        needed <= self.segment.file.size_bytes() as usize
             && self.is_epoch_noted(header)
             && !self.should_roll(header, size, now, config)
     }
@@ -115,7 +115,7 @@ impl Writer {
     /// Whether a write would probably wait for the disk. That is the case while an extension locks the file,
     /// while Linux delays writes, and while other calls to this disk have been waiting for some time.
     pub fn may_wait(&self, log: &Log) -> bool {
-        self.segment.is_extending() || log.are_writes_delayed() || log.log_dir().responsiveness.is_slow()
+        self.segment.file.is_extending() || log.are_writes_delayed() || log.log_dir().responsiveness.is_slow()
     }
 
     /// Whether this batch must begin a new segment, by the rules of Kafka's `LogSegment.shouldRoll`.
@@ -147,7 +147,7 @@ impl Writer {
     /// Whether the next append may roll a segment that has aborted transactions. Such a roll is slow, because
     /// it syncs the `.txnindex`, which is the only file that a roll syncs.
     pub fn may_roll_and_sync(&self, log: &Log) -> bool {
-        if self.segment.with_aborted(<[_]>::is_empty) != Some(false) {
+        if self.segment.aborts.with_loaded(<[_]>::is_empty) != Some(false) {
             return false;
         }
 
@@ -166,7 +166,7 @@ impl Writer {
     /// Whether the log's files are still as a clean close would leave them, because nothing has changed since
     /// [`Writer::note_unchanged`].
     pub fn is_unchanged(&self) -> bool {
-        self.when_closed == Some(self.contents()) && self.segment.file_bytes() == self.end.position
+        self.when_closed == Some(self.contents()) && self.segment.file.size_bytes() == self.end.position
     }
 
     fn contents(&self) -> Contents {
@@ -295,12 +295,12 @@ impl Writing<'_> {
                 self.writer.producers.record(header, marker, log.log_dir().clock.latest_ms())
             && let Some(aborted) = self.change_transactions(change)
         {
-            self.writer.segment.add_aborted(aborted);
+            self.writer.segment.aborts.add(aborted);
         }
 
         let entries = self.writer.end.add(header, config.index_interval_bytes);
         let has_block = entries.is_some_and(|(entry, time)| self.writer.segment.indexes.add(entry, time));
-        self.writer.segment.set_largest_timestamp(self.writer.end.largest.0);
+        self.writer.segment.timestamps.set_largest(self.writer.end.largest.0);
 
         let size = header.size_bytes();
         log.size_bytes.fetch_add(size as u64, Ordering::Relaxed);
@@ -342,7 +342,7 @@ impl Writing<'_> {
 
         let position = self.writer.end.position;
         let need = u32::try_from(size).unwrap_or(u32::MAX);
-        if position.saturating_add(need) > self.writer.segment.file_bytes() {
+        if position.saturating_add(need) > self.writer.segment.file.size_bytes() {
             let free = log.log_dir().check_space(u64::from(need))?;
             // Extend the file by more than needed only if that leaves the disk's reserve free.
             let ahead = if config.preallocate { config.segment_bytes } else { step(position) };
@@ -354,6 +354,7 @@ impl Writing<'_> {
             let reserves = config.preallocate || free < SHORT_OF_SPACE_BYTES;
             self.writer
                 .segment
+                .file
                 .extend(position, need, capacity, reserves)
                 .map_err(|error| log.log_dir().write_error("extension of a segment", error))?;
         }
@@ -373,7 +374,7 @@ impl Writing<'_> {
         let path = SegmentFile::Log.path(&log.directory(), base);
         let file = Arc::new(log.log_dir().volume.create_file(&path).map_err(error)?);
         let next = Arc::new(Segment::active(Arc::clone(&file), Scan::of_empty(base), 0));
-        if let Err(full) = next.extend(0, 1, config.segment_bytes, config.preallocate) {
+        if let Err(full) = next.file.extend(0, 1, config.segment_bytes, config.preallocate) {
             // If the removal fails, recovery finds an empty segment, which does no harm.
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(full));
@@ -382,7 +383,7 @@ impl Writing<'_> {
         // ORDER: the new file exists before the old file gets its final size, so that an interrupted roll
         // leaves an empty last segment.
         if let Err(failed) = self.finish_segment() {
-            self.writer.segment.unseal();
+            self.writer.segment.file.unseal();
             let _ = log.log_dir().delete_file_now(&Permit::UNUSED, &path);
             return Err(error(failed));
         }
@@ -406,7 +407,7 @@ impl Writing<'_> {
         if let Some(entry) = self.writer.end.next_time_entry() {
             self.writer.segment.indexes.times.write().push(entry);
         }
-        self.writer.segment.seal(self.writer.end.position)?;
+        self.writer.segment.file.seal(self.writer.end.position)?;
         self.write_point()
     }
 }

@@ -21,31 +21,33 @@ pub(super) mod listing;
 pub(super) mod raw_batches;
 pub(super) mod scan;
 pub(super) mod search;
+mod sending;
+mod timestamps;
 mod verified_ranges;
 
 use std::ops::Range;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
-use std::sync::{Arc, OnceLock, Weak};
+use std::sync::Arc;
+use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::ArcSwapOption;
 pub(super) use extension::step;
-use ketcd_base::sys::{DataFile, Map, SendableFile};
-use ketcd_base::types::Millis;
-use parking_lot::{FairMutex, Mutex};
+use ketcd_base::sys::{DataFile, Map};
+use parking_lot::Mutex;
 
-use self::aborted::Aborted;
+use self::aborted::Aborts;
 use self::end::SegmentEnd;
+use self::extension::ActiveFile;
 use self::holes::Hole;
 use self::index::{Indexes, NotLoaded};
 use self::scan::Scan;
-use self::verified_ranges::CheckedRanges;
+use self::sending::Sending;
+use self::timestamps::{Timestamps, UNKNOWN};
+use self::verified_ranges::Checks;
 use super::background::io_threads::SingleJob;
 use super::error::{ReadError, Unusable};
 use super::format::file_names::SegmentFile;
 use super::format::index::OffsetEntry;
 
-/// The value of a segment's largest timestamp until that timestamp has been read from the disk.
-const UNKNOWN: Millis = Millis::MIN;
 /// Reads assume that at most this many newly appended bytes are in the page cache, without asking the kernel.
 const HOT_BYTES: u32 = 1 << 20;
 /// A reader of new records within this distance of the log's end does not count as behind.
@@ -67,60 +69,28 @@ pub(super) struct Segment {
     /// the low half. They share one atomic value, so that a reader always gets an offset and a position that
     /// match.
     tail: AtomicU64,
-    largest_timestamp: AtomicI64,
-    /// Whether a largest timestamp from the time index has been compared with the last batches.
-    pub is_timestamp_confirmed: AtomicBool,
-    /// The time from which `max.compaction.lag.ms` counts, once the cleaner has looked it up.
-    pub first_written: OnceLock<Millis>,
-    /// This process has recently written the batches from this position on, so they need no check for damage
-    /// while they stay in the page cache.
-    written_from: AtomicU32,
-    /// Whether appends go to this segment. Unlike `sealed`, this flag can be read without a lock.
-    is_active: AtomicBool,
-    /// The size of the segment at the last call of [`Segment::expire_checks`].
-    size_at_last_expiry: AtomicU32,
     /// The bytes from this position on were written in the last seconds, so the newest of them are assumed to
     /// be in the page cache. [`Segment::expire_hot_bytes`] advances the position.
     hot_from: AtomicU32,
     /// The size of the segment at the last call of [`Segment::expire_hot_bytes`].
     size_at_last_round: AtomicU32,
-    map: ArcSwapOption<Map>,
+    pub file: ActiveFile,
     pub indexes: Indexes,
-    aborted: Mutex<Aborted>,
-    /// The `.txnindex` may lack transactions whose abort markers are before this offset. See
-    /// [`Segment::aborts_unconfirmed_before`].
-    aborts_unconfirmed_before: AtomicI64,
-    /// The offsets for which a reader has found that no aborted transaction is missing from the indexes. See
-    /// [`Segment::are_aborts_compared`].
-    aborts_compared: Mutex<Range<i64>>,
+    pub timestamps: Timestamps,
+    pub aborts: Aborts,
+    pub checks: Checks,
+    pub sending: Sending,
+    /// The map of the `.log` file, while readers use it.
+    map: ArcSwapOption<Map>,
     /// The end of the segment according to its newest row in `ketcd-segments`, if that end is known.
     listed_end: Mutex<Option<SegmentEnd>>,
-    /// The `.log` file, which is open while the segment is active or has bytes that are not synced.
-    file: Mutex<Option<Arc<DataFile>>>,
-    /// The handle for `sendfile`, which is open while a reader that is behind reads this segment. The log
-    /// directory owns the handle and decides when to close it.
-    sendable_file: Mutex<Weak<SendableFile>>,
-    /// The high watermark that the checkpoint file had for this log when the segment was last read ahead.
-    /// Only records below it may be sent with `sendfile`.
-    pub stored_high_watermark: AtomicI64,
-    /// The size of the file. While the segment is active, that includes the zeros after the last batch.
-    file_bytes: AtomicU32,
-    /// Whether an extension of the file is queued or running.
-    extending: AtomicBool,
-    /// Whether the last extension of the file was asked to allocate its disk space at once.
-    reserves: AtomicBool,
-    /// Whether the file must not be extended any more. The lock is held while the size of the file changes.
-    sealed: Mutex<bool>,
     /// Whether the segment was used since the last call of [`Segment::close_if_unused`].
     used: AtomicBool,
     /// Whether the log directory counts this segment against its limit of memory maps.
     pub is_counted: AtomicBool,
-    checked: Mutex<CheckedRanges>,
-    /// Held by the thread that checks batches of this segment for damage.
-    checking: FairMutex<()>,
+    /// Allows only one read-ahead at a time in this segment.
     pub read_ahead: SingleJob,
-    /// Whether the offset index has been compared with all batches of the segment.
-    index_checked: AtomicBool,
+    /// The holes that have been found so far. The list is never empty.
     holes: ArcSwapOption<Vec<Hole>>,
 }
 
@@ -157,13 +127,10 @@ impl Segment {
     pub fn active(file: Arc<DataFile>, found: Scan, file_bytes: u32) -> Self {
         let end = found.end;
         Self {
-            largest_timestamp: AtomicI64::new(end.largest.0),
+            timestamps: Timestamps::with_largest(end.largest.0),
             indexes: Indexes::of(found),
             listed_end: Mutex::new(Some(end)),
-            file: Mutex::new(Some(file)),
-            file_bytes: AtomicU32::new(file_bytes),
-            sealed: Mutex::new(false),
-            is_active: AtomicBool::new(true),
+            file: ActiveFile::active(file, file_bytes),
             used: AtomicBool::new(true),
             ..Self::sealed(end.base_offset, end.position, end.offset)
         }
@@ -176,10 +143,9 @@ impl Segment {
             base_offset,
             id: NEXT_ID.fetch_add(1, Ordering::Relaxed),
             tail: AtomicU64::new(pack(end_offset - base_offset, position)),
-            largest_timestamp: AtomicI64::new(UNKNOWN),
-            written_from: AtomicU32::new(position),
-            file_bytes: AtomicU32::new(position),
-            sealed: Mutex::new(true),
+            timestamps: Timestamps::with_largest(UNKNOWN),
+            checks: Checks::of_size(position),
+            file: ActiveFile::sealed(position),
             ..Self::default()
         }
     }
@@ -191,7 +157,7 @@ impl Segment {
         let indexes = Indexes::of(found);
         indexes.free_stored();
         Self {
-            largest_timestamp: AtomicI64::new(end.largest.0),
+            timestamps: Timestamps::with_largest(end.largest.0),
             indexes,
             listed_end: Mutex::new(Some(end)),
             ..Self::sealed(end.base_offset, end.position, end_offset)
@@ -243,58 +209,20 @@ impl Segment {
         self.tail.store(pack(end_offset - self.base_offset, position), Ordering::Release);
     }
 
-    /// Returns the largest timestamp in the segment, or `None` if it must be read from the disk first.
-    pub fn largest_timestamp(&self) -> Option<Millis> {
-        let timestamp = self.largest_timestamp.load(Ordering::Relaxed);
-        (timestamp != UNKNOWN).then_some(timestamp)
-    }
-
-    pub fn set_largest_timestamp(&self, timestamp: Millis) {
-        self.largest_timestamp.store(timestamp, Ordering::Relaxed);
-    }
-
     /// Returns how many bytes at the start of `range` need no read-ahead, because they are checked and in
     /// memory. Only their last page is probed. Positions after the end of the log count as ready, but
     /// positions that stand for the next segment do not.
     pub fn ready_bytes(&self, range: Range<u32>) -> usize {
         let size = self.size_bytes();
         let end = range.end.min(size);
-        let end = self.unchecked(range.start..end).map_or(end, |unchecked| unchecked.start);
+        let end = self.checks.unchecked(range.start..end).map_or(end, |unchecked| unchecked.start);
         let last_byte = end.saturating_sub(1) as usize..end as usize;
         if !self.map.load().as_deref().is_some_and(|map| map.is_resident(last_byte)) {
             return 0;
         }
 
-        let is_active = self.is_active.load(Ordering::Relaxed) && self.file.lock().is_some();
+        let is_active = self.file.is_active() && self.file.is_open();
         if is_active && end == size { range.len() } else { (range.start..end).len() }
-    }
-
-    /// Returns the open `.log` file, or `None` once the segment is sealed and synced.
-    pub fn file(&self) -> Option<Arc<DataFile>> {
-        self.file.lock().clone()
-    }
-
-    pub fn sendable_file(&self) -> Option<Arc<SendableFile>> {
-        self.sendable_file.lock().upgrade()
-    }
-
-    pub fn set_sendable_file(&self, file: &Arc<SendableFile>) {
-        *self.sendable_file.lock() = Arc::downgrade(file);
-    }
-
-    /// Closes the `.log` file. Call it only when all bytes of the file are synced.
-    pub fn close_file(&self) {
-        *self.file.lock() = None;
-    }
-
-    /// Records that the offset index has been compared with all batches, so that searches can trust it.
-    pub fn note_index_checked(&self) {
-        self.index_checked.store(true, Ordering::Release);
-    }
-
-    /// Whether the file takes no more extensions. Waits while another thread changes the size of the file.
-    pub fn is_sealed(&self) -> bool {
-        *self.sealed.lock()
     }
 
     /// Returns the end of the segment according to its newest row in `ketcd-segments`, if that end is known.
@@ -327,9 +255,9 @@ impl Segment {
         self.unmap();
         index::unmap(&self.indexes.offsets);
         // Once the `.log` file is closed, the indexes and the aborted transactions are in their files too.
-        if self.file.lock().is_none() {
+        if !self.file.is_open() {
             self.indexes.free_stored();
-            self.unload_aborted();
+            self.aborts.unload();
         }
         true
     }
@@ -363,7 +291,7 @@ impl Segment {
         {
             return Ok(map);
         }
-        let file = self.file().ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
+        let file = self.file.handle().ok_or_else(|| BlockingIo::Segment(Arc::clone(self)))?;
         let failed = |error| BlockingIo::Failed(Unusable::Io(Arc::new(error)).into());
         let map = Arc::new(file.map(capacity.max(length) as usize).map_err(failed)?);
         self.map.store(Some(Arc::clone(&map)));
@@ -383,9 +311,9 @@ impl Segment {
     /// Whether the segment is active, and `position` is among its last `bytes` and was written in the last
     /// seconds.
     fn is_among_last(&self, bytes: u32, position: u32) -> bool {
-        self.is_active.load(Ordering::Relaxed)
+        self.file.is_active()
             && position >= self.hot_from.load(Ordering::Relaxed)
-            && position >= self.written_from.load(Ordering::Relaxed)
+            && self.checks.is_recently_written(position)
             && position.saturating_add(bytes) >= self.size_bytes()
     }
 

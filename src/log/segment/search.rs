@@ -6,7 +6,6 @@
 
 use std::ops::Range;
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
 
 use bytes::Bytes;
 use ketcd_base::sys::Map;
@@ -111,11 +110,11 @@ impl Segment {
             return Ok(position);
         }
 
-        let is_sealed = self.is_sealed();
+        let is_sealed = self.file.is_sealed();
         let is_certain = if is_sealed {
-            self.index_checked.load(Ordering::Acquire)
+            self.checks.is_index_checked()
         } else {
-            self.unchecked(0..end_position).is_none()
+            self.checks.unchecked(0..end_position).is_none()
         };
         match (is_certain, is_sealed) {
             (false, _) => Err(BlockingIo::Check(Arc::clone(self), 0..end_position)),

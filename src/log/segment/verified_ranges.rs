@@ -5,10 +5,10 @@
 //! cache.
 
 use std::ops::Range;
-use std::sync::atomic::Ordering;
+use std::sync::atomic::{AtomicBool, AtomicU32, Ordering};
 
 use ketcd_base::sys::Map;
-use parking_lot::FairMutexGuard;
+use parking_lot::{FairMutex, FairMutexGuard, Mutex};
 
 use super::Segment;
 
@@ -18,12 +18,12 @@ const RANGES_MAX: usize = 16;
 
 /// The positions of recently checked batches, as disjoint ranges. The newest range is last.
 #[derive(Debug, Default)]
-pub(crate) struct CheckedRanges(Vec<Range<u32>>);
+struct CheckedRanges(Vec<Range<u32>>);
 
 impl CheckedRanges {
     /// Adds a range, and merges it with the ranges that it touches or overlaps. If there are too many ranges,
     /// the oldest is dropped. The new range always stays, because a reader is waiting for it.
-    pub fn add(&mut self, mut range: Range<u32>) {
+    fn add(&mut self, mut range: Range<u32>) {
         self.0.retain(|known| {
             let touches = known.start <= range.end && range.start <= known.end;
             if touches {
@@ -38,24 +38,79 @@ impl CheckedRanges {
     }
 
     /// Returns the first position from `start` on that is not checked.
-    pub fn end_from(&self, start: u32) -> u32 {
+    fn end_from(&self, start: u32) -> u32 {
         self.0.iter().rev().find(|known| known.contains(&start)).map_or(start, |known| known.end)
     }
 }
 
-impl Segment {
+/// Says which parts of a segment need no check for damage at present.
+#[derive(Debug, Default)]
+pub(crate) struct Checks {
+    /// This process has recently written the batches from this position on, so they need no check for damage
+    /// while they stay in the page cache.
+    written_from: AtomicU32,
+    /// The size of the segment at the last call of [`Segment::expire_checks`].
+    size_at_last_expiry: AtomicU32,
+    /// The positions of the batches that were recently checked.
+    ranges: Mutex<CheckedRanges>,
+    /// Held by the thread that checks batches of the segment for damage.
+    checking: FairMutex<()>,
+    /// Whether the offset index has been compared with all batches of the segment.
+    index_checked: AtomicBool,
+}
+
+impl Checks {
+    /// Returns the state of a segment that had `size_bytes` when this process opened it. Nothing is checked.
+    pub(super) fn of_size(size_bytes: u32) -> Self {
+        Self { written_from: AtomicU32::new(size_bytes), ..Self::default() }
+    }
+
+    /// Whether this process has recently written the bytes from `position` on.
+    pub(super) fn is_recently_written(&self, position: u32) -> bool {
+        position >= self.written_from.load(Ordering::Relaxed)
+    }
+
     /// Returns the part of `range` that begins with the first batch which must be checked before it is read.
     /// Returns `None` if all batches in `range` were recently appended or checked.
     pub fn unchecked(&self, range: Range<u32>) -> Option<Range<u32>> {
         let end = range.end.min(self.written_from.load(Ordering::Relaxed));
-        let start = if range.start < end { self.checked.lock().end_from(range.start) } else { end };
+        let start = if range.start < end { self.ranges.lock().end_from(range.start) } else { end };
         (start < end).then_some(start..range.end)
     }
 
+    /// Forgets all checks, and stops trusting the appends before the position `written_before`.
+    fn forget(&self, written_before: u32) {
+        *self.ranges.lock() = CheckedRanges::default();
+        self.written_from.fetch_max(written_before, Ordering::Relaxed);
+    }
+
+    /// Waits until no other thread checks batches of the segment. That thread may be checking the same
+    /// batches, so ask [`Checks::unchecked`] again afterwards.
+    pub fn begin(&self) -> FairMutexGuard<'_, ()> {
+        self.checking.lock()
+    }
+
+    /// Marks the batches in `range` as checked.
+    pub fn note_checked(&self, range: Range<u32>) {
+        self.ranges.lock().add(range);
+    }
+
+    /// Records that the offset index has been compared with all batches, so that searches can trust it.
+    pub fn note_index_checked(&self) {
+        self.index_checked.store(true, Ordering::Release);
+    }
+
+    /// Whether the offset index has been compared with all batches.
+    pub(super) fn is_index_checked(&self) -> bool {
+        self.index_checked.load(Ordering::Acquire)
+    }
+}
+
+impl Segment {
     /// Makes all batches need a check again, except the batches that were appended since the last call.
     /// Housekeeping calls this periodically.
     pub fn expire_checks(&self) {
-        self.forget_checks(self.size_at_last_expiry.swap(self.size_bytes(), Ordering::Relaxed));
+        self.checks.forget(self.checks.size_at_last_expiry.swap(self.size_bytes(), Ordering::Relaxed));
     }
 
     /// Forgets all checks of the segment if a part of `range` needs no check but has left the page cache.
@@ -64,29 +119,13 @@ impl Segment {
     /// The disk may return other bytes than the bytes that were checked. That concerns more than `range`,
     /// because Linux loads more than it is asked for.
     pub fn forget_checks_if_evicted(&self, map: &Map, range: Range<u32>) {
-        let end = self.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
+        let end = self.checks.unchecked(range.clone()).map_or(range.end, |unchecked| unchecked.start);
         if !map.is_resident(range.start as usize..end as usize) {
-            self.forget_checks(self.size_bytes());
-        } else if !self.is_active.load(Ordering::Relaxed) {
+            self.checks.forget(self.size_bytes());
+        } else if !self.file.is_active() {
             // Nothing keeps the last appends of a sealed segment in memory, so they need a check from now on.
-            self.written_from.fetch_max(self.size_bytes(), Ordering::Relaxed);
+            self.checks.written_from.fetch_max(self.size_bytes(), Ordering::Relaxed);
         }
-    }
-
-    fn forget_checks(&self, written_before: u32) {
-        *self.checked.lock() = CheckedRanges::default();
-        self.written_from.fetch_max(written_before, Ordering::Relaxed);
-    }
-
-    /// Waits until no other thread checks batches of this segment. That thread may be checking the same
-    /// batches, so ask [`Segment::unchecked`] again afterwards.
-    pub fn begin_check(&self) -> FairMutexGuard<'_, ()> {
-        self.checking.lock()
-    }
-
-    /// Marks the batches in `range` as checked.
-    pub fn note_checked(&self, range: Range<u32>) {
-        self.checked.lock().add(range);
     }
 }
 

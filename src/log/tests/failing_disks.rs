@@ -150,7 +150,7 @@ impl SmallDisk {
     fn use_unwritten_space(&self, fixture: &Fixture, left: usize) -> (Arc<Segment>, PathBuf) {
         fixture.storage.settle();
         let segment = self.log().segments().unwrap()[0].clone();
-        segment.extend(segment.size_bytes(), 200_000, 1 << 20, false).unwrap();
+        segment.file.extend(segment.size_bytes(), 200_000, 1 << 20, false).unwrap();
         let free = rustix::fs::statvfs(self.mounted.path()).unwrap().f_bavail * 4096;
         let other = self.mounted.path().join("other");
         std::fs::write(&other, vec![0; usize::try_from(free).unwrap() - left]).unwrap();
@@ -197,7 +197,7 @@ fn reserving_space_without_fallocate_keeps_records_appended_meanwhile() {
     fixture.faults(0).set_lacks_fallocate(true);
     let segment = log.segments().unwrap()[0].clone();
     // An extension that was queued before the first record.
-    segment.extend(0, segment.file_bytes() + 1, u32::MAX, true).unwrap();
+    segment.file.extend(0, segment.file.size_bytes() + 1, u32::MAX, true).unwrap();
     assert_eq!(values(&log), [b"first"]);
     append_ok(&log, batch(NOW, &[&[2; 20_000]]));
     assert_eq!(values(&log).len(), 2);

@@ -180,7 +180,7 @@ impl Log {
     ) {
         let Some(only_job) = segment.read_ahead.begin() else { return };
         let allowed = take_credit(segment, ahead, missing_bytes, credit);
-        if allowed.is_none() && segment.sendable_file().is_some() {
+        if allowed.is_none() && segment.sending.file().is_some() {
             return;
         }
 
@@ -204,7 +204,7 @@ impl Log {
     fn update_stored_high_watermark(self: &Arc<Self>, segment: &Segment, next: Offset) {
         let log_dir = self.log_dir();
         let stored = log_dir.checkpoints.lock().get(Checkpoint::HighWatermark, self.partition());
-        segment.stored_high_watermark.store(stored, Ordering::Relaxed);
+        segment.sending.stored_high_watermark.store(stored, Ordering::Relaxed);
 
         if (stored..self.high_watermark().get()).contains(&next.get()) && log_dir.may_store_early() {
             let log = Arc::clone(self);
@@ -230,7 +230,7 @@ impl ReadAheadJob {
     /// the records are sent from the map.
     fn open_to_send(&self, segment: &Arc<Segment>) {
         let log_dir = self.log.log_dir();
-        if segment.sendable_file().is_some() {
+        if segment.sending.file().is_some() {
             return;
         }
 
@@ -243,7 +243,7 @@ impl ReadAheadJob {
             && self.log.has_segment(segment)
         {
             let file = Arc::new(file);
-            segment.set_sendable_file(&file);
+            segment.sending.set_file(&file);
             log_dir.sendable_files.lock().push(file);
         }
     }
@@ -304,7 +304,8 @@ fn take_credit(
     // The kernel's read-ahead needs much less CPU time, so it is used if memory and credit allow it.
     let kernel_bytes_max = ahead.kernel_bytes_max.min(ahead.credit_bytes_max.saturating_sub(taken));
     let for_kernel = segment
-        .sendable_file()
+        .sending
+        .file()
         .and_then(|file| file.kernel_read_ahead_bytes())
         .filter(|bytes| *bytes <= kernel_bytes_max)
         .and_then(|bytes| credit.take(bytes..=bytes));

@@ -177,7 +177,7 @@ impl SegmentSearch<'_> {
         let header = log.retry(|| segment.header_at(map, position, end_position))?;
         let hole = || segment.holes().into_iter().find(|hole| hole.bytes.contains(&position));
         if hole().is_none()
-            && let Some(unchecked) = segment.unchecked(position..next_position(position, &header))
+            && let Some(unchecked) = segment.checks.unchecked(position..next_position(position, &header))
         {
             log.check(segment, unchecked)?;
         }

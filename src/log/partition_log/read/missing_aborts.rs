@@ -94,7 +94,7 @@ impl Walk<'_> {
         let first = segments.partition_point(|segment| segment.end_offset() <= offset);
 
         let ahead = segments.get(first..).expect("a search ends within the segments");
-        let is_unconfirmed = ahead.iter().any(|segment| segment.aborts_unconfirmed_before() > offset);
+        let is_unconfirmed = ahead.iter().any(|segment| segment.aborts.unconfirmed_before() > offset);
         Ok(if is_unconfirmed { ahead.first().cloned() } else { None })
     }
 
@@ -140,14 +140,14 @@ impl Walk<'_> {
     /// Rebuilds the `.txnindex` of a segment if it lacks the transaction of one of the abort markers at the
     /// offsets `markers`.
     fn rebuild_unless_listed(&self, segment: &Arc<Segment>, markers: &[i64]) -> Result<(), ReadError> {
-        if markers.is_empty() || segment.aborts_unconfirmed_before() == 0 || segment.are_aborted_lost() {
+        if markers.is_empty() || segment.aborts.unconfirmed_before() == 0 || segment.aborts.are_lost() {
             return Ok(());
         }
 
         let has_all = |listed: &[AbortedTransaction]| {
             markers.iter().all(|marker| listed.binary_search_by_key(marker, |one| one.last_offset).is_ok())
         };
-        let must_rebuild = self.log.retry(|| match segment.with_aborted(has_all) {
+        let must_rebuild = self.log.retry(|| match segment.aborts.with_loaded(has_all) {
             _ if !self.log.has_segment(segment) => Ok(false),
             Some(has_all) => Ok(!has_all),
             None => Err(BlockingIo::Segment(Arc::clone(segment))),
@@ -165,13 +165,13 @@ impl Log {
     pub(super) fn restore_missing_aborts(&self, offsets: Range<i64>) -> Result<(), ReadError> {
         let walk = Walk { log: self, next: offsets.start, open: HashMap::new() };
         let Some(first) = walk.next_segment()? else { return Ok(()) };
-        if first.are_aborts_compared(&offsets) {
+        if first.aborts.are_compared(&offsets) {
             return Ok(());
         }
 
         let end = walk.follow(offsets.end)?;
         // Remember the result, or each fetch within a long transaction would walk to its marker again.
-        first.note_aborts_compared(offsets.start..end);
+        first.aborts.note_compared(offsets.start..end);
         Ok(())
     }
 }

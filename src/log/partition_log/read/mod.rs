@@ -295,7 +295,7 @@ impl Log {
     ) -> Result<ReadOn, BlockingIo> {
         // ORDER: get the file before the end. A truncation lowers the end before it replaces the file, so
         // this file has all bytes before the end that is read here.
-        let file = segment.sendable_file();
+        let file = segment.sending.file();
         let (end_offset, end_position) = segment.tail();
 
         let hole = segment.hole_ahead_of(from);
@@ -342,7 +342,7 @@ impl Log {
         }
 
         if cut > position {
-            if let Some(unchecked) = segment.unchecked(position..cut) {
+            if let Some(unchecked) = segment.checks.unchecked(position..cut) {
                 return Err(BlockingIo::Check(Arc::clone(segment), unchecked));
             }
             if segment.hole_ahead_of(from) != hole {
@@ -413,7 +413,7 @@ impl Log {
     /// `sendfile`.
     fn may_send_from_file(&self, segment: &Segment, range: Range<u32>, next_offset: Option<i64>) -> bool {
         let committed =
-            self.high_watermark().get().min(segment.stored_high_watermark.load(Ordering::Relaxed));
+            self.high_watermark().get().min(segment.sending.stored_high_watermark.load(Ordering::Relaxed));
         range.len() >= SENDFILE_BYTES_MIN
             && !segment.is_near_end(range.start)
             && next_offset.is_some_and(|next| next <= committed)

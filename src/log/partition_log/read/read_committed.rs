@@ -163,7 +163,7 @@ struct AbortedSearch {
     next: Option<i64>,
     found: Vec<AbortedTransaction>,
     /// Whether the `.txnindex` of a searched segment may lack a transaction, because the log has no checksum
-    /// of that file ([`Segment::aborts_unconfirmed_before`]).
+    /// of that file (`Aborts::unconfirmed_before`).
     is_unconfirmed: bool,
 }
 
@@ -183,11 +183,11 @@ impl AbortedSearch {
 
         let Range { start, end } = self.offsets;
         for (number, segment) in segments.iter().skip(first).enumerate() {
-            self.is_unconfirmed |= segment.aborts_unconfirmed_before() > start;
-            match segment.with_aborted(|all| transactions::select(all, start, end, &mut self.found)) {
+            self.is_unconfirmed |= segment.aborts.unconfirmed_before() > start;
+            match segment.aborts.with_loaded(|all| transactions::select(all, start, end, &mut self.found)) {
                 Some(true) => break,
                 Some(false) => {}
-                None if segment.are_aborted_lost() => {
+                None if segment.aborts.are_lost() => {
                     let reason = "a segment with aborted transactions is missing".into();
                     let lost = ReadError::Damaged {
                         segment: offset(segment.base_offset()),

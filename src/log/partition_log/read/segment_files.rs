@@ -49,7 +49,7 @@ impl Log {
     /// Maps a sealed segment and its offset index, and loads its aborted transactions.
     pub(super) fn open_segment(&self, segment: &Arc<Segment>) -> io::Result<()> {
         let map = self.open_records(segment)?.map(segment.size_bytes() as usize)?;
-        if segment.with_aborted(|_| ()).is_none() && !segment.are_aborted_lost() {
+        if segment.aborts.with_loaded(|_| ()).is_none() && !segment.aborts.are_lost() {
             load_aborted(self, &self.segments_to_replay()?, segment)?;
         }
 

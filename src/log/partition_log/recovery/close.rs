@@ -136,7 +136,7 @@ impl Writing<'_, WriterState> {
     /// after a crash.
     pub(crate) fn close_unfinished(&mut self) {
         if let WriterState::Open(writer) = &*self.writer {
-            writer.segment.end_extensions();
+            writer.segment.file.end_extensions();
             self.set_segments(None);
             self.note_files_closed();
             *self.writer = WriterState::Closed(Closed::Unfinished);
@@ -169,7 +169,7 @@ impl Writing<'_> {
         log.log_dir().check()?;
         let failed = |error| log.log_dir().write_error("close", error);
         if self.writer.is_unchanged() && !log.syncs.directory_dirty.load(Ordering::Acquire) {
-            return self.writer.segment.seal(self.writer.end.position).map_err(failed);
+            return self.writer.segment.file.seal(self.writer.end.position).map_err(failed);
         }
 
         self.finish_segment().map_err(failed)?;

@@ -99,8 +99,8 @@ impl<'a> Replay<'a> {
         }
 
         aborted.extend(self.read(log, segment, from)?);
-        segment.set_aborts_unconfirmed_before(unconfirmed_before);
-        segment.set_aborted(Aborted::Loaded(aborted));
+        segment.aborts.set_unconfirmed_before(unconfirmed_before);
+        segment.aborts.set(Aborted::Loaded(aborted));
         Ok(())
     }
 
@@ -175,7 +175,7 @@ impl Writing<'_> {
         for segment in segments {
             if segment.end_offset() <= from {
                 if precedes_missing_aborts(log, segment, listing, rows)? {
-                    segment.set_aborted(Aborted::Lost);
+                    segment.aborts.set(Aborted::Lost);
                 } else {
                     set_stored_aborted(segment, listing, rows);
                 }
@@ -184,7 +184,7 @@ impl Writing<'_> {
 
             replay.continue_index(log, segment, listing, from)?;
             let has_index = listing.aborted.contains(&segment.base_offset());
-            if has_index || segment.with_aborted(<[_]>::is_empty) == Some(false) {
+            if has_index || segment.aborts.with_loaded(<[_]>::is_empty) == Some(false) {
                 log.index_files().replace_aborted(segment)?;
             }
         }
@@ -231,8 +231,8 @@ fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
     let listed = rows.at(base, segment.size_bytes()).and_then(|row| row.aborted);
 
     let is_confirmed = listed.is_some() || segment.size_bytes() == 0;
-    segment.set_aborts_unconfirmed_before(if is_confirmed { 0 } else { segment.end_offset() });
-    segment.set_aborted(match listed {
+    segment.aborts.set_unconfirmed_before(if is_confirmed { 0 } else { segment.end_offset() });
+    segment.aborts.set(match listed {
         Some(sum) if sum.bytes == 0 => Aborted::NONE,
         Some(sum) => Aborted::InFile(Some(sum)),
         None if listing.aborted.contains(&base) => Aborted::InFile(None),
@@ -282,9 +282,9 @@ fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: boo
 /// Loads the aborted transactions of `segment`, a sealed member of the log's `segments`, from its
 /// `.txnindex`. Rebuilds that index if it is missing or has changed.
 pub(crate) fn load_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
-    let is_expected = |read: &[_]| segment.aborted_sum().map_or(!read.is_empty(), |sum| sum == sum_of(read));
+    let is_expected = |read: &[_]| segment.aborts.sum().map_or(!read.is_empty(), |sum| sum == sum_of(read));
     match read_aborted(log, segment, segment.end_offset()) {
-        Ok(read) if is_expected(&read) => segment.set_aborted(Aborted::Loaded(read)),
+        Ok(read) if is_expected(&read) => segment.aborts.set(Aborted::Loaded(read)),
         Err(error) if error.kind() != ErrorKind::InvalidData => return Err(error),
         _ => rebuild_aborted(log, segments, segment)?,
     }
@@ -313,11 +313,11 @@ pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Se
             "the index of aborted transactions is rebuilt"
         );
     }
-    segment.set_rebuilt_aborted(aborted);
+    segment.aborts.set_rebuilt(aborted);
 
     // The index of a sealed segment is written now, or each opening of the log would repeat the scan. The
     // index of the active segment is written with its next point.
-    if segment.is_sealed()
+    if segment.file.is_sealed()
         && let Some(_files) = segment.indexes.lock_files()
     {
         log.report_optional(log.index_files().replace_aborted(segment));

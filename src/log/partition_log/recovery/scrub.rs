@@ -92,7 +92,7 @@ impl SegmentScrub<'_> {
     /// Checks the segment in steps, and records its holes. [`Log::scrub`] describes `goes_on`.
     fn run(&self, goes_on: &mut impl FnMut(u32) -> bool) -> Result<(), ReadError> {
         let Self { log, segment } = *self;
-        if segment.is_sealed() {
+        if segment.file.is_sealed() {
             // An existing map stays readable after its file was removed, so the scan alone would not notice a
             // missing file.
             log.provide(BlockingIo::Segment(Arc::clone(segment)))?;

@@ -161,8 +161,8 @@ impl Writing<'_, WriterState> {
         if cleaned.keeps_txn_index
             && let Some(source) = sources.first()
         {
-            segment.set_aborts_unconfirmed_before(source.aborts_unconfirmed_before());
-            segment.set_aborted(Aborted::InFile(source.aborted_sum()));
+            segment.aborts.set_unconfirmed_before(source.aborts.unconfirmed_before());
+            segment.aborts.set(Aborted::InFile(source.aborts.sum()));
         }
         {
             // The lock keeps other threads from opening files by these names, where they would read another
@@ -195,7 +195,7 @@ impl Writing<'_, WriterState> {
 
         if let Some(row) = self.row_of(&cleaned.end, stored) {
             let appended =
-                log.list.append_row(&log.location(), &Row { aborted: segment.aborted_sum(), ..row });
+                log.list.append_row(&log.location(), &Row { aborted: segment.aborts.sum(), ..row });
             log.report_optional(appended);
         }
         Ok(segment)

@@ -91,7 +91,7 @@ impl Log {
             ..ScanOptions::known(base)
         };
         // Beside a gap, the neighbours of a batch do not confirm its offset. Only the sum in the row does.
-        let checks_all = options.gaps && segment.is_sealed() && end_position <= WHOLE_CHECK_BYTES_MAX;
+        let checks_all = options.gaps && segment.file.is_sealed() && end_position <= WHOLE_CHECK_BYTES_MAX;
         let is_part = range != (0..end_position) && !checks_all;
         if is_part && check_part(segment, &map, range, options).map_err(failed)? {
             return Ok(());
@@ -107,14 +107,14 @@ impl Log {
         }
 
         // A wrong entry in the index file can hide a batch, so the index is corrected or no longer trusted.
-        if segment.is_sealed() && segment.size_bytes() == end_position {
+        if segment.file.is_sealed() && segment.size_bytes() == end_position {
             if verdict.holes.is_empty() {
                 let no_swap = self.hold_file_names();
                 let corrected = self.index_files().correct_offsets(segment, verdict.intact.index);
                 drop(no_swap);
                 self.report_optional(corrected);
             }
-            segment.note_index_checked();
+            segment.checks.note_index_checked();
         } else {
             segment.indexes.offsets.write().distrust();
         }
@@ -122,7 +122,7 @@ impl Log {
         // ORDER: the holes are published first. Otherwise a reader could see the segment as checked, and
         // serve damaged batches.
         self.note_holes(segment, verdict.holes);
-        segment.note_checked(0..end_position);
+        segment.checks.note_checked(0..end_position);
         Ok(())
     }
 
@@ -171,11 +171,11 @@ fn check_part(segment: &Segment, map: &Map, range: Range<u32>, options: ScanOpti
     // The pages are loaded before the lock is taken, so that readers at other positions do not wait for this
     // disk read.
     map.populate(range.start as usize..(range.end as usize + BATCH_HEADER_BYTES).min(map.len()))?;
-    let _alone = segment.begin_check();
-    let Some(range) = segment.unchecked(range) else { return Ok(true) };
+    let _alone = segment.checks.begin();
+    let Some(range) = segment.checks.unchecked(range) else { return Ok(true) };
     let is_sound = is_sound(segment, map, &range, options)?;
     if is_sound {
-        segment.note_checked(range);
+        segment.checks.note_checked(range);
     }
     Ok(is_sound)
 }

@@ -123,7 +123,8 @@ impl SegmentList {
 
         let indexes = segment.indexes.sums().unwrap_or(old.indexes);
         // An active segment may have aborted another transaction since its size was read.
-        let aborted = if segment.is_sealed() { segment.aborted_sum().or(old.aborted) } else { old.aborted };
+        let aborted =
+            if segment.file.is_sealed() { segment.aborts.sum().or(old.aborted) } else { old.aborted };
         let row = Row { indexes, aborted, ..old.clone() };
         if row == *old { Ok(()) } else { state.append(location, row.encode()) }
     }

@@ -206,7 +206,7 @@ impl WriterGuard<'_> {
         let log = self.log;
         let job = self.with(|writing| {
             let writer = &writing.writer;
-            let is_due = writer.segment.should_extend(writer.end.position, config.segment_bytes);
+            let is_due = writer.segment.file.should_extend(writer.end.position, config.segment_bytes);
             is_due.then(|| writing.extension_job(config))
         });
         drop(self);
@@ -271,7 +271,7 @@ impl Writing<'_> {
             let free = log_dir.check_space(u64::from(step(position))).unwrap_or_default();
             let capacity = if free > 0 { capacity } else { position };
             let reserves = preallocate || free < SHORT_OF_SPACE_BYTES;
-            if let Err(error) = segment.extend(position, 0, capacity, reserves) {
+            if let Err(error) = segment.file.extend(position, 0, capacity, reserves) {
                 debug!(%error, "a segment cannot be extended ahead of time");
             }
         }

@@ -72,7 +72,7 @@ impl Writer {
     /// Ensures that no captured point is written any more, because the records are about to change. Waits for
     /// a point that is being written. The segment takes no more appends afterwards.
     pub fn cancel_points(&self) {
-        self.segment.end_extensions();
+        self.segment.file.end_extensions();
         drop(self.segment.indexes.lock_files());
     }
 }
@@ -130,7 +130,7 @@ impl Writing<'_> {
             self.writer.end.position.saturating_add(log_dir.options.point_interval_bytes.max(least));
 
         self.writer.segment.set_listed_end(self.writer.end);
-        let aborted = self.writer.segment.aborted_sum();
+        let aborted = self.writer.segment.aborts.sum();
         let row = self.writer.segment.indexes.sums().and_then(|sums| self.row_of(&self.writer.end, sums));
         Point { offset: self.writer.end.offset, snapshot, row: row.map(|row| Row { aborted, ..row }) }
     }
@@ -176,7 +176,7 @@ impl Log {
 
     fn store_if_active(&self, segment: &Segment, point: Option<Point>) -> io::Result<()> {
         let Some(files) = segment.indexes.lock_files() else { return Ok(()) };
-        if segment.is_sealed() || self.log_dir().check().is_err() {
+        if segment.file.is_sealed() || self.log_dir().check().is_err() {
             return Ok(());
         }
 

@@ -121,7 +121,7 @@ impl Log {
         let config = self.config_ref();
         let segments = self.segments_ref();
         let first =
-            segments.as_ref().and_then(|all| all.first()?.largest_timestamp()).filter(|first| *first >= 0);
+            segments.as_ref().and_then(|all| all.first()?.timestamps.largest()).filter(|first| *first >= 0);
         let first = first.unwrap_or_else(|| self.first_largest_timestamp.load(Ordering::Relaxed));
         let is_too_large = config.retention_bytes.is_some_and(|most| self.size_bytes() > most);
         let is_too_old = config.retention_ms.is_some_and(|most| now.saturating_sub(first) > most);
@@ -137,11 +137,11 @@ impl Log {
     /// only the time index gave it. That index may be cut short or zeroed (rule S6). Returns [`Millis::MAX`]
     /// if the batches cannot be read now.
     pub(crate) fn confirm_last_written(&self, segment: &Arc<Segment>) -> Millis {
-        if segment.listed_end().is_none() && !segment.is_timestamp_confirmed.load(Ordering::Relaxed) {
+        if segment.listed_end().is_none() && !segment.timestamps.is_confirmed.load(Ordering::Relaxed) {
             match self.largest_timestamp_after_index(segment) {
                 Ok(found) => {
-                    segment.set_largest_timestamp(found.max(self.largest_timestamp_of(segment)));
-                    segment.is_timestamp_confirmed.store(true, Ordering::Relaxed);
+                    segment.timestamps.set_largest(found.max(self.largest_timestamp_of(segment)));
+                    segment.timestamps.is_confirmed.store(true, Ordering::Relaxed);
                 }
                 // A damaged segment must not stop retention.
                 Err(ReadError::Damaged { .. }) => {}
@@ -187,7 +187,7 @@ impl Log {
     ///
     /// Returns [`Millis::MAX`] if the timestamp cannot be read now, so that the segment does not look old.
     pub(crate) fn largest_timestamp_of(&self, segment: &Arc<Segment>) -> Millis {
-        if let Some(timestamp) = segment.largest_timestamp() {
+        if let Some(timestamp) = segment.timestamps.largest() {
             return timestamp;
         }
         if segment.size_bytes() == 0 {
@@ -203,7 +203,7 @@ impl Log {
             let last = self.last_time_entry(segment, |_| true).ok()?;
             Some(last.map_or(-1, |entry| entry.timestamp))
         });
-        timestamp.inspect(|timestamp| segment.set_largest_timestamp(*timestamp)).unwrap_or(Millis::MAX)
+        timestamp.inspect(|timestamp| segment.timestamps.set_largest(*timestamp)).unwrap_or(Millis::MAX)
     }
 }
 

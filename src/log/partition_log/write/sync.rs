@@ -160,7 +160,7 @@ impl Log {
     pub(crate) fn sync_segment(&self, segment: &Segment, file: &DataFile) -> Result<(), Unusable> {
         let log_dir = self.log_dir();
         file.sync().map_err(|error| log_dir.fail("sync", &error))?;
-        if segment.is_sealed() {
+        if segment.file.is_sealed() {
             self.index_files()
                 .sync_time_index(segment)
                 .map_err(|error| log_dir.fail_unless_temporary("sync", error))?;
@@ -196,12 +196,12 @@ impl Syncing<'_> {
         // Every unsynced segment still has an open file. They need not be neighbours, because a segment that
         // the cleaner has written and synced may lie between them.
         let unsynced: Vec<_> =
-            segments.iter().filter_map(|segment| Some((segment, segment.file()?))).collect();
+            segments.iter().filter_map(|segment| Some((segment, segment.file.handle()?))).collect();
         let last = unsynced.len().saturating_sub(1);
         for (number, (segment, file)) in unsynced.iter().enumerate() {
             self.log.sync_segment(segment, file)?;
             if number < last {
-                segment.close_file();
+                segment.file.close();
                 self.log.log_dir().count_maps_of(segment);
             }
         }

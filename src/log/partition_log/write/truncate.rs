@@ -242,7 +242,7 @@ impl Writing<'_> {
 
         // ORDER: extensions end before the file is cut. An extension may still be queued for the old
         // `Segment`, and must not change the file once the new `Segment` has it.
-        target.end_extensions();
+        target.file.end_extensions();
         let old_end = target.size_bytes();
         // ORDER: readers learn the new end before the files change, so that they do not take missing files
         // and zeros for damage.
@@ -325,7 +325,7 @@ impl Writing<'_> {
         position: u32,
         end: u32,
     ) -> io::Result<Arc<DataFile>> {
-        let (file, end) = match segment.file() {
+        let (file, end) = match segment.file.handle() {
             Some(file) => (file, u64::from(end)),
             None => {
                 let path = SegmentFile::Log.path(&self.log.directory(), segment.base_offset());

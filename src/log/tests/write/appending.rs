@@ -72,9 +72,9 @@ fn append_uses_a_storage_thread_while_the_file_is_extended_or_writes_are_delayed
     assert!(runs_on_this_thread());
 
     let segment = log.with_open_writer(|writer| Arc::clone(&writer.segment)).unwrap();
-    assert!(segment.should_extend(segment.file_bytes(), u32::MAX));
+    assert!(segment.file.should_extend(segment.file.size_bytes(), u32::MAX));
     assert!(!runs_on_this_thread());
-    segment.extend(segment.size_bytes(), 0, 1 << 20, false).unwrap();
+    segment.file.extend(segment.size_bytes(), 0, 1 << 20, false).unwrap();
     assert!(runs_on_this_thread());
 
     log.note_delayed_writes();

@@ -469,7 +469,7 @@ fn extension_that_was_queued_before_a_truncation_does_not_change_the_file() {
     log.close_files().wait_blocking().unwrap();
     let size = || std::fs::metadata(fixture.file("00000000000000000000.log")).unwrap().len();
     let closed = size();
-    old.extend(old.size_bytes(), 0, 1 << 20, false).unwrap();
+    old.file.extend(old.size_bytes(), 0, 1 << 20, false).unwrap();
     assert_eq!(size(), closed);
     assert_eq!(offsets(&log), [0, 1, 2, 3, 4]);
     fixture.close();
