@@ -7,6 +7,7 @@
 //!   for all its entries, so an owner would be free of them all.
 //! - **Words**: no unfinished code.
 //! - **Sizes**: a line has at most 110 columns, a file at most 700 lines, and a folder few files.
+//! - **Methods**: the largest number of methods that a type has, in all its files, does not rise.
 //! - **Tree**: no path repeats a name, and `src/ARCHITECTURE.md` describes every crate.
 //! - **Rules**: every rule that a comment cites exists in `src/RULES.md`, and each of those is tested.
 //! - **Handlers**: the file of every API is registered.
@@ -14,6 +15,7 @@
 #![allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::disallowed_methods)]
 
 mod circles;
+mod methods;
 mod promises;
 mod rules;
 mod source;

@@ -118,6 +118,38 @@ impl Source {
         self.types_after(&format!("impl {name} for "))
     }
 
+    /// The `impl` blocks of the code. Each has the text between `impl` and its brace, and the number of its
+    /// functions outside of tests.
+    pub fn impl_blocks(&self) -> Vec<(&str, usize)> {
+        // Elsewhere in a line, `impl` begins the type of a parameter or of a result.
+        let begins_line = |at: &usize| self.code[..*at].rsplit('\n').next().unwrap().trim().is_empty();
+        let block_at = |at: usize| {
+            let start = at + "impl".len();
+            let brace = start + self.code[start..].find('{')?;
+            Some((&self.code[start..brace], self.functions_in_block(brace)))
+        };
+        let starts = find_words(&self.code, "impl").into_iter().filter(begins_line);
+        starts.filter(|at| !self.is_test(*at)).filter_map(block_at).collect()
+    }
+
+    /// Counts the functions outside of tests that lie directly in the block which opens at `brace`.
+    fn functions_in_block(&self, brace: usize) -> usize {
+        let mut depth = 0;
+        let mut functions = 0;
+        for (at, byte) in self.code.bytes().enumerate().skip(brace) {
+            match byte {
+                b'{' => depth += 1,
+                b'}' if depth == 1 => break,
+                b'}' => depth -= 1,
+                b' ' if depth == 1 && self.code[at..].starts_with(" fn ") && !self.is_test(at) => {
+                    functions += 1
+                }
+                _ => {}
+            }
+        }
+        functions
+    }
+
     fn types_after(&self, pattern: &str) -> Vec<String> {
         let type_at = |at: usize| {
             let rest = &self.code[at + pattern.len()..];
