@@ -7,6 +7,8 @@
 
 /// The library re-exports the modules of this crate one by one, and every other crate as a whole.
 const BASE: &[u8] = b"ketcd_base";
+/// The path of a module whose logger has another name, and that name.
+const LOG_MANAGER: (&[u8], &[u8]) = (b"ketcd_log::manager", b"::log::dirs");
 
 #[macro_export]
 macro_rules! error {
@@ -56,6 +58,10 @@ impl Target {
             return library.followed_by(modules);
         }
 
+        if let Some(modules) = strip_prefix(path, LOG_MANAGER.0) {
+            return library.followed_by(LOG_MANAGER.1).followed_by(modules);
+        }
+
         match strip_prefix(path, b"ketcd_") {
             Some(modules) => library.followed_by(b"::").followed_by(modules),
             None => panic!("only the crates of the library can use its log macros"),
@@ -93,6 +99,7 @@ mod tests {
     #[test]
     fn target_is_the_path_in_the_library() {
         assert_eq!(Target::of("ketcd_log::cleaner").as_str(), "ketcd::log::cleaner");
+        assert_eq!(Target::of("ketcd_log::manager::stop").as_str(), "ketcd::log::dirs::stop");
         assert_eq!(Target::of("ketcd_embedded_etcd").as_str(), "ketcd::embedded_etcd");
         assert_eq!(Target::of("ketcd_base::sys::volume").as_str(), "ketcd::sys::volume");
     }

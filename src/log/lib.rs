@@ -17,7 +17,7 @@
 //! | `log_dir` | one log directory: identity, health, checkpoints, names of logs, the gate for removals |
 //! | `partition_log` | one log: appends, reads, syncs, truncations, retention, recovery |
 //! | `cleaner`, `moves`, [`adopt`] | compaction; moving a log that is in use to another directory; logs of a stopped broker |
-//! | `dirs` | all directories and their logs: start, stop, housekeeping, deletion, strays |
+//! | `manager` | all directories and their logs: start, stop, housekeeping, deletion, strays |
 //!
 //! Begin reading at [`Log`], and then read `partition_log/write/` and `partition_log/read/`. Any thread may
 //! call the methods of a `Log`. The operations that need the log's writer are methods of `Writing`, which
@@ -58,13 +58,13 @@
 //! by the *scrub*, a background search for damage, just as after a clean stop.
 //!
 //! `SegmentList` in `partition_log/segment_list/` owns that file, and the order of its writes, on which its
-//! safety rests. `segment/list.rs` has the format. `partition_log/write/points.rs` takes the points, and
+//! safety rests. `segment/rows.rs` has the format. `partition_log/write/points.rs` takes the points, and
 //! `partition_log/segment_list/kept_points.rs` decides which of them stay.
 //!
 //! `IndexFiles` in `partition_log/index_files.rs` owns the index files. A segment keeps only its newest index
 //! entries on the heap (`segment/index.rs`). The older entries are appended to the files, which are mapped
 //! and checked when a reader needs them. The maps of records are dropped every ten seconds, which frees their
-//! page tables (`dirs/housekeeping.rs`).
+//! page tables (`manager/housekeeping.rs`).
 //!
 //! A broker can go back to an earlier version, which does not update the files that it does not know. So the
 //! file `ketcd-run` in each log directory records which of ketcd's own files the last process kept up to
@@ -175,10 +175,10 @@ mod append_options;
 mod background;
 mod callbacks;
 mod cleaner;
-mod dirs;
 mod error;
 pub mod format;
 mod log_dir;
+mod manager;
 mod moves;
 mod partition_log;
 mod producers;
@@ -199,8 +199,6 @@ pub use append_options::{AppendOptions, Origin, VerificationGuard};
 pub use background::io_threads::Storage;
 pub use cleaner::filter::records_from;
 pub use cleaner::{Cleaned, DelayedLog};
-pub use dirs::strays::Stray;
-pub use dirs::{DirectoryInfo, LogDirs, UnopenedAdoption};
 pub use error::{AppendError, OpenError, ReadError, RecordRefusal, RefusedRecord, Unusable};
 pub use log_dir::gate::{PastRemoval, Permit};
 pub use log_dir::hang::Hang;
@@ -208,6 +206,8 @@ pub use log_dir::identity::invalidate_segment_lists;
 pub use log_dir::settings_check::SettingsChecks;
 pub use log_dir::strays::{Extent, MAY_COME_BACK, SetAsideNote};
 pub use log_dir::{LogDirsOptions, LogOptions, ScrubOptions};
+pub use manager::strays::Stray;
+pub use manager::{DirectoryInfo, LogDirs, UnopenedAdoption};
 pub use moves::{FutureLog, MoveError};
 pub use partition_log::Log;
 pub use partition_log::expiry::FollowerFetch;

@@ -35,9 +35,9 @@
 //! | `ketcd-session` | 1 | the lease in etcd | `metadata/connect.rs` |
 //! | `ketcd-metadata` | 1 | the watch of etcd | `metadata/connect.rs` |
 //! | `storage`, `read`, `sync`, ... | on demand | waiting for disks | `log/background/io_threads.rs` |
-//! | `housekeeping` | 1 per log directory | retention, checkpoints | `log/dirs/housekeeping.rs` |
-//! | `scrub` | 1 | the search for damage | `log/dirs/housekeeping.rs` |
-//! | `hang` | 1 | detecting a disk that hangs | `log/dirs/housekeeping.rs` |
+//! | `housekeeping` | 1 per log directory | retention, checkpoints | `log/manager/housekeeping.rs` |
+//! | `scrub` | 1 | the search for damage | `log/manager/housekeeping.rs` |
+//! | `hang` | 1 | detecting a disk that hangs | `log/manager/housekeeping.rs` |
 //! | `cleaner-N` | `log.cleaner.threads` | compaction | `log/cleaner/` |
 //! | `log-move` | 1 | moves between log directories | `log/moves/` |
 //! | `ketcd-tier` | half the cores | all calls to the bucket | `tier/storage.rs` |

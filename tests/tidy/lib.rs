@@ -67,10 +67,10 @@ const ACCESS_RULES: &[AccessRule] = &[
             "base/sys/",
             "log/log_dir/gate.rs",
             // Sizes the file of the active segment, after its records.
-            "log/segment/extension.rs",
+            "log/segment/active_file.rs",
             // These remove only what `ketcd adopt` and `ketcd export-kraft` have written.
-            "log/dirs/start.rs",
             "adoption/",
+            "log/manager/start.rs",
         ],
         instead: "records are removed only through log_dir::gate (rule S14)",
     },
@@ -292,7 +292,9 @@ fn loggers_are_the_crates_that_log_and_some_of_their_modules() {
         words.any(|word| ["error!", "warn!", "info!", "debug!"].contains(&word))
     };
     let target = |source: &Source| Some(source.module().join("/").strip_prefix("src/")?.replace("base/", ""));
-    let targets: Vec<String> = sources().filter(logs).filter_map(target).collect();
+    // `log_macros.rs` gives the lines of this module their released target.
+    let released = |target: String| target.replace("log/manager", "log/dirs");
+    let targets: Vec<String> = sources().filter(logs).filter_map(target).map(released).collect();
     let has =
         |logger: &str, target: &str| format!("{target}/").starts_with(&(logger.replace("::", "/") + "/"));
 

@@ -26,7 +26,7 @@ use crate::partition_log::Log;
 use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::segment::Segment;
-use crate::segment::list::Notes;
+use crate::segment::rows::Notes;
 
 /// The largest map of keys for a cleaning that interrupts another one. It holds 157,000 keys.
 const INTERRUPTING_MAP_BYTES: u64 = 4 << 20;

@@ -12,7 +12,7 @@ use super::{LogDir, gate};
 use crate::format::clean_shutdown::LogEnd;
 use crate::format::file_names::{LEADER_EPOCH_CHECKPOINT, PARTITION_METADATA, SEGMENT_LIST};
 use crate::format::{checkpoint, offset};
-use crate::segment::list::{Header, Notes, Rows};
+use crate::segment::rows::{Header, Notes, Rows};
 
 /// A log on the disk that was not opened yet.
 #[derive(Debug, Clone)]

@@ -18,7 +18,7 @@ use crate::format::file_names::{
 };
 use crate::format::{checkpoint, offset};
 use crate::removal_reason::{RemovalReason, UNKNOWN_END};
-use crate::segment::listing::Listing;
+use crate::segment::directory_files::DirectoryFiles;
 use crate::segment::scan::{ScanOptions, map_segment, scan};
 
 /// Why a stray is renamed.
@@ -212,7 +212,7 @@ pub(crate) fn extent_before(volume: &Arc<Volume>, directory: &str, end: i64) -> 
     let newest = epochs.iter().rfind(|(_, start)| *start < end).or(of_deleted_records);
     let newest = newest.map(|(epoch, _)| *epoch);
     let mut extent = Extent { leader_epoch: LeaderEpoch(newest.unwrap_or(-1)), end: Offset::default() };
-    let bases = Listing::read(volume, directory)?.unwrap_or_default().bases;
+    let bases = DirectoryFiles::read(volume, directory)?.unwrap_or_default().bases;
     let Some(base_offset) = bases.into_iter().rfind(|base| *base < end) else { return Ok(extent) };
     let map = map_segment(volume, directory, base_offset)?;
     let found = scan(&map, ScanOptions::known(base_offset), |_, _| {})?;

@@ -23,7 +23,7 @@ use crate::partition_log::Log;
 use crate::partition_log::location::Location;
 use crate::partition_log::segment_list::SegmentList;
 use crate::segment::Segment;
-use crate::segment::list::Header;
+use crate::segment::rows::Header;
 
 /// Bytes copied at a time.
 pub const CHUNK_BYTES: usize = 1 << 20;

@@ -10,7 +10,7 @@ use crate::format::index::IndexSums;
 use crate::format::leader_epochs::Epochs;
 use crate::partition_log::writer_queue::Writing;
 use crate::segment::end::SegmentEnd;
-use crate::segment::list::Row;
+use crate::segment::rows::Row;
 
 /// The leader epochs of a log, in memory.
 #[derive(Debug)]

@@ -28,7 +28,7 @@ use parking_lot::{MappedMutexGuard, MutexGuard};
 use super::Log;
 use crate::format::offset;
 use crate::partition_log::writer_queue::Writing;
-use crate::segment::list::{CleanCopy, Notes};
+use crate::segment::rows::{CleanCopy, Notes};
 
 /// A follower that has not fetched for this long is absent, so the cleaner stops keeping tombstones for it.
 const ABSENT_AFTER: Duration = Duration::from_secs(30);

@@ -26,7 +26,7 @@ use crate::log_dir::gate;
 use crate::producers::transactions;
 use crate::segment::Segment;
 use crate::segment::index::{FilesGuard, Index, NotLoaded};
-use crate::segment::list::Row;
+use crate::segment::rows::Row;
 use crate::segment::scan::{index_of, map_segment};
 
 /// The number of entries at the end of a time index that are validated before its last timestamp is used.

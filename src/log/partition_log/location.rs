@@ -8,7 +8,7 @@ use ketcd_base::sys::files::small_file::if_present;
 
 use crate::format::file_names::SegmentFile;
 use crate::log_dir::gate;
-use crate::segment::list::Header;
+use crate::segment::rows::Header;
 
 /// The directory that holds the files of one log.
 ///

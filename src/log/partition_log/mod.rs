@@ -6,12 +6,14 @@
 //! a time, as a [`Writing`](writer_queue::Writing). That type has the methods that only this thread may call.
 //! The modules [`mod@write`] and [`read`] use an open log, and [`recovery`] opens and closes it.
 
+mod directory;
 mod epochs;
 pub(super) mod expiry;
 pub(super) mod failing;
 mod index_files;
 pub(super) mod location;
 pub(super) mod read;
+mod readiness;
 pub(super) mod recovery;
 pub(super) mod registry;
 pub(super) mod segment_list;
@@ -22,20 +24,17 @@ pub(super) mod writer_queue;
 mod writing;
 
 use std::collections::HashMap;
-use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU32, AtomicU64, Ordering};
 
 use arc_swap::{ArcSwap, ArcSwapOption};
 use ketcd_base::types::{MaybeFuture, Millis, Offset, TopicId, TopicPartition};
 use ketcd_config::TopicConfig;
-use parking_lot::{Mutex, RwLock, RwLockReadGuard};
+use parking_lot::{Mutex, RwLock};
 
 use self::epochs::EpochCache;
 use self::expiry::Expiry;
 use self::failing::FailureState;
-use self::index_files::IndexFiles;
-use self::location::Location;
 use self::read::read_committed::UnstableOffsets;
 use self::registry::{LogRegistry, Usage};
 use self::segment_list::SegmentList;
@@ -46,12 +45,8 @@ use super::error::Unusable;
 use super::format::clean_shutdown::{LogEnd, UNKNOWN};
 use super::format::offset;
 use super::log_dir::LogDir;
-use super::log_dir::gate::Permit;
-use super::log_dir::offset_checkpoints::Checkpoint;
 use super::producers::ProducerEntry;
-use super::removal_reason::RemovalReason;
 use super::segment::Segment;
-use super::segment::list::Header;
 
 /// All logs of a broker, by partition.
 pub(super) type LogTable = Mutex<HashMap<TopicPartition, Arc<Log>>>;
@@ -191,10 +186,6 @@ impl Log {
         self.topic_id
     }
 
-    pub fn directory_id(&self) -> uuid::Uuid {
-        self.log_dir().directory_id
-    }
-
     /// Returns the offset of the first record that may be read from this log. Retention, DeleteRecords and
     /// tiering raise it. A tiered partition may have earlier records in the bucket.
     #[inline]
@@ -249,100 +240,12 @@ impl Log {
         }
     }
 
-    /// Whether the log's offsets are known. If they are not, for example after an unclean stop, the log must
-    /// be opened to find them.
-    #[inline]
-    pub fn is_recovered(&self) -> bool {
-        self.recovered.load(Ordering::Acquire)
-    }
-
-    /// Whether the log's recovery is queued or running. A recovery that has failed or has found damage counts
-    /// as ended.
-    pub fn is_recovering(&self) -> bool {
-        !self.is_recovered() && self.is_busy() && !self.has_failed() && self.log_dir().check().is_ok()
-    }
-
-    /// Waits until the log's offsets are known, recovering it after an unclean shutdown. After a clean start
-    /// it is ready immediately, without file access.
-    pub fn ready(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        if let Err(error) = self.log_dir().check() {
-            return MaybeFuture::Ready(Err(error));
-        }
-        if self.is_recovered() {
-            return MaybeFuture::Ready(Ok(()));
-        }
-        self.settled()
-    }
-
-    /// Whether the log can be used now. If the log still needs its recovery, this call starts it. No second
-    /// recovery is queued, so a caller may poll.
-    pub fn is_ready(self: &Arc<Self>) -> bool {
-        if self.log_dir().check().is_err() {
-            return false;
-        }
-        if !self.is_recovered() && !self.is_busy() {
-            drop(self.settled());
-        }
-        self.is_recovered()
-    }
-
-    /// Whether all requested changes of the log are done and, with `ketcd.flush=ack`, synced.
-    pub fn is_settled(&self) -> bool {
-        !self.is_busy() && self.durable_end_offset() == self.log_end_offset()
-    }
-
-    /// Waits until all earlier operations on the log are done, and recovers the log first if it needs that. A
-    /// replica that changes its role thus knows that no operation of its earlier role is still in progress.
-    ///
-    /// With `ketcd.flush=ack`, this also waits for a sync, because only synced records count in such a topic.
-    pub fn settled(self: &Arc<Self>) -> MaybeFuture<Result<(), Unusable>> {
-        let settled = self.submit(|writing| writing.open().map(drop));
-        if !self.config_ref().flush_ack {
-            return settled;
-        }
-        let log = Arc::clone(self);
-        MaybeFuture::Pending(Box::pin(async move {
-            settled.await?;
-            log.flush().await
-        }))
-    }
-
     /// Returns the state of the log's idempotent producers, ordered by producer id.
     pub fn producers(self: &Arc<Self>) -> MaybeFuture<Result<Vec<ProducerEntry>, Unusable>> {
         if let WriterState::Open(writer) = &self.writes.queue.lock().state {
             return MaybeFuture::Ready(Ok(writer.producers.describe()));
         }
         self.submit(|writing| writing.open().map(|open| open.writer.producers.describe()))
-    }
-
-    /// Writes an offset of this log to a checkpoint of its log directory.
-    pub(super) fn store_offset(&self, kind: Checkpoint, at: Offset) -> Result<(), Unusable> {
-        let partition = self.partition.clone();
-        self.log_dir().store(kind, move |offsets| {
-            offsets.insert(partition.clone(), at.get());
-        })
-    }
-
-    /// Returns the first offset that compaction has never cleaned, or `None` if the log was never compacted.
-    pub(super) fn cleaned_offset(&self) -> Option<i64> {
-        self.log_dir().checkpoints.lock().find(Checkpoint::Cleaner, &self.partition)
-    }
-
-    /// Returns the name of the partition's directory, relative to the volume, for example `orders-3`.
-    pub(super) fn directory(&self) -> String {
-        self.partition.to_string()
-    }
-
-    /// Returns where the log's files are now. A move to another log directory changes that.
-    pub(super) fn location(&self) -> Location {
-        let log_dir = self.log_dir();
-        let list_header = Header::new(self.topic_id, log_dir.stamp);
-        Location { volume: Arc::clone(&log_dir.volume), directory: self.directory(), list_header }
-    }
-
-    /// Returns the index files of the log's segments, for one operation.
-    fn index_files(&self) -> IndexFiles<'_> {
-        IndexFiles::new(self.location(), self.config_ref().index_interval_bytes, &self.list)
     }
 
     pub(super) fn config_ref(&self) -> arc_swap::Guard<Arc<TopicConfig>> {
@@ -392,39 +295,6 @@ impl Log {
         self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
     }
 
-    /// Asks the log directory's gate for a permit to remove these `offsets` of the partition. The gate
-    /// refuses offsets that the evidence in `reason` does not cover (rule S14).
-    pub fn permit(&self, reason: RemovalReason, offsets: Range<i64>) -> Result<Permit, Unusable> {
-        self.log_dir().permit(&self.partition, reason, offsets)
-    }
-
-    /// Returns the log directory for a read, and marks the log as recently used. Fails while the directory is
-    /// offline.
-    pub(super) fn dir_for_read(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
-        let log_dir = self.log_dir();
-        log_dir.check()?;
-        self.usage.touch(&log_dir);
-        Ok(log_dir)
-    }
-
-    /// Returns the log directory for an append, and marks the log as recently used. Fails while the directory
-    /// is offline, its disk hangs, or the file of the active segment is known to be removed.
-    pub(super) fn dir_for_append(&self) -> Result<arc_swap::Guard<Arc<LogDir>>, Unusable> {
-        let log_dir = self.dir_for_read()?;
-        log_dir.check_responsive()?;
-        // The removed file is still open and would accept the records, but a restart would not find them.
-        if self.failure.lacks_active_file.load(Ordering::Relaxed) {
-            return Err(self.active_file_removed());
-        }
-        Ok(log_dir)
-    }
-
-    /// Fails while the log's disk hangs. Appends must not wait for such a disk, because they would hold up
-    /// their connections and use up the memory for requests.
-    pub fn check_responsive(&self) -> Result<(), Unusable> {
-        self.log_dir().check_responsive()
-    }
-
     /// Whether the log is open, which means that it has its segments in memory and its active file open.
     pub fn is_open(&self) -> bool {
         self.segments.load().is_some()
@@ -434,20 +304,6 @@ impl Log {
     /// `now` (`producer.id.expiration.ms`).
     pub(super) fn producers_expire_before(&self, now: Millis) -> Millis {
         now.saturating_sub(self.log_dir().options.producer_id_expiration_ms.load(Ordering::Relaxed))
-    }
-
-    /// Returns the log directory that has the log's files. It changes only in `Writing::change_dir`.
-    pub(super) fn log_dir(&self) -> arc_swap::Guard<Arc<LogDir>> {
-        self.log_dir.load()
-    }
-
-    pub(super) fn is_in(&self, log_dir: &Arc<LogDir>) -> bool {
-        Arc::ptr_eq(&self.log_dir.load(), log_dir)
-    }
-
-    /// Keeps other threads from renaming the files of the segments until the guard is dropped.
-    pub(super) fn hold_file_names(&self) -> RwLockReadGuard<'_, ()> {
-        self.swapping.read()
     }
 
     pub(super) fn is_removed(&self) -> bool {

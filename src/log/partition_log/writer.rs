@@ -28,8 +28,8 @@ use crate::log_dir::SHORT_OF_SPACE_BYTES;
 use crate::log_dir::gate::{self, Permit};
 use crate::producers::{Batch, Producers};
 use crate::segment::end::SegmentEnd;
-use crate::segment::list::Notes;
 use crate::segment::raw_batches::STORED_LAST;
+use crate::segment::rows::Notes;
 use crate::segment::scan::Scan;
 use crate::segment::{Segment, step};
 

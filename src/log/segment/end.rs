@@ -2,7 +2,7 @@
 //! it.
 //!
 //! The writer and each scan keep a [`SegmentEnd`] up to date, and each row of `ketcd-segments` stores a copy
-//! ([`super::list`]).
+//! ([`super::rows`]).
 
 use ketcd_base::types::Millis;
 use ketcd_protocol::records::batch::BatchHeader;

@@ -2,7 +2,7 @@
 //! down (rules S7, S8). The functions here wait for the disk.
 //!
 //! A damaged or missing range is a [`Hole`]. The evidence consists of the checkpoint files, and of the *rows*
-//! and *notes* in `ketcd-segments`, which [`super::list`] explains. Recovery, reads, the background scrub,
+//! and *notes* in `ketcd-segments`, which [`super::rows`] explains. Recovery, reads, the background scrub,
 //! `ketcd log verify` and `ketcd log repair` all call [`judge`], so they agree on what is damaged. They only
 //! choose what to do with the holes.
 //!
@@ -39,8 +39,8 @@ use ketcd_protocol::records::batch::BatchHeader;
 
 use super::end::SegmentEnd;
 use super::holes::{Hole, HoleKind};
-use super::list::{Notes, Rows};
 use super::raw_batches::{good_batch, header_at, is_torn, next_good_batch};
+use super::rows::{Notes, Rows};
 use super::scan::{Scan, ScanOptions, next_position, resume};
 
 const CONTRADICTION: &str = "the offsets or leader epochs of two batches contradict each other";
@@ -385,7 +385,7 @@ mod tests {
     use super::*;
     use crate::format::index::IndexSums;
     use crate::segment::end::LastBatch;
-    use crate::segment::list::{Header, Row};
+    use crate::segment::rows::{Header, Row};
     use crate::segment::scan::map_file;
     use crate::testing::topic_id;
 

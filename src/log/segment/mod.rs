@@ -7,42 +7,42 @@
 //! A reader runs on a thread that must not wait for the disk. A method that needs the disk therefore returns
 //! a [`BlockingIo`], which tells a storage thread what to do before the reader tries again.
 //!
-//! [`list`] explains the *rows* that describe a segment in the file `ketcd-segments`. [`judge`] explains how
+//! [`rows`] explains the *rows* that describe a segment in the file `ketcd-segments`. [`judge`] explains how
 //! a segment is compared with its rows to find its *holes*, the ranges that are damaged or missing.
 
 pub(super) mod aborted;
+mod active_file;
+mod checks;
+pub(super) mod directory_files;
 pub(super) mod end;
-mod extension;
 pub(super) mod holes;
 pub(super) mod index;
 pub(super) mod judge;
-pub(super) mod list;
-pub(super) mod listing;
 pub(super) mod raw_batches;
+pub(super) mod rows;
 pub(super) mod scan;
 pub(super) mod search;
 mod sending;
 mod timestamps;
-mod verified_ranges;
 
 use std::ops::Range;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicU32, AtomicU64, Ordering};
 
+pub(super) use active_file::step;
 use arc_swap::ArcSwapOption;
-pub(super) use extension::step;
 use ketcd_base::sys::{DataFile, Map};
 use parking_lot::Mutex;
 
 use self::aborted::Aborts;
+use self::active_file::ActiveFile;
+use self::checks::Checks;
 use self::end::SegmentEnd;
-use self::extension::ActiveFile;
 use self::holes::Hole;
 use self::index::{Indexes, NotLoaded};
 use self::scan::Scan;
 use self::sending::Sending;
 use self::timestamps::{Timestamps, UNKNOWN};
-use self::verified_ranges::Checks;
 use super::background::io_threads::SingleJob;
 use super::error::{ReadError, Unusable};
 use super::format::file_names::SegmentFile;

@@ -2,7 +2,7 @@
 //! functions here wait for the disk.
 //!
 //! A scan stops at the first invalid batch and reports why. [`super::judge`] decides whether that is damage.
-//! A scan can begin at a *row* of `ketcd-segments` ([`super::list`]) instead of the start of the file.
+//! A scan can begin at a *row* of `ketcd-segments` ([`super::rows`]) instead of the start of the file.
 
 use std::io;
 use std::sync::Arc;
@@ -12,7 +12,7 @@ use ketcd_base::types::LeaderEpoch;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 use super::end::{LastBatch, SegmentEnd};
-use super::list::Row;
+use super::rows::Row;
 use crate::format::file_names::SegmentFile;
 use crate::format::index::{IndexSums, OffsetEntry, TimeEntry};
 

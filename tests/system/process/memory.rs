@@ -3,7 +3,7 @@
 use harness::client::{self, Producer};
 use harness::{Broker, directory, eventually_blocking};
 
-/// The broker unmaps pages if more are mapped than this (`log/dirs/housekeeping.rs`).
+/// The broker unmaps pages if more are mapped than this (`log/manager/housekeeping.rs`).
 const MAPPED_BYTES_MAX: u64 = 64 << 20;
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -20,8 +20,8 @@ use crate::partition_log::Log;
 use crate::partition_log::segment_list::{SegmentList, read_header};
 use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::segment::Segment;
+use crate::segment::directory_files::DirectoryFiles;
 use crate::segment::end::SegmentEnd;
-use crate::segment::listing::Listing;
 use crate::segment::scan::{Scan, ScanOptions, index_of, scan_from};
 
 impl Writing<'_, WriterState> {
@@ -31,8 +31,8 @@ impl Writing<'_, WriterState> {
         let log = self.log;
         let directory = log.directory();
         let volume = &log.log_dir().volume;
-        let Some(listing) = Listing::read(volume, &directory)? else { return Ok(None) };
-        if listing.bases.last() != Some(&base) {
+        let Some(on_disk) = DirectoryFiles::read(volume, &directory)? else { return Ok(None) };
+        if on_disk.bases.last() != Some(&base) {
             return Ok(None);
         }
 
@@ -70,9 +70,9 @@ impl Writing<'_, WriterState> {
             log.epochs.is_dirty.store(true, Ordering::Release);
         }
 
-        let segments = sealed_before(log, &rows, &listing.bases, listing.bases.len() - 1)?;
+        let segments = sealed_before(log, &rows, &on_disk.bases, on_disk.bases.len() - 1)?;
         let mut writer = self.writer_after(Arc::new(file), found, position);
-        self.through(&mut writer).load_producers(&listing, &rows, &segments)?;
+        self.through(&mut writer).load_producers(&on_disk, &rows, &segments)?;
 
         let mut opened = Opened { writer, segments, has_row: listed == position };
         if opened.is_at_point(log) {

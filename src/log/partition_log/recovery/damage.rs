@@ -20,7 +20,7 @@ use crate::partition_log::segment_list::read_header;
 use crate::partition_log::writer_queue::{Closed, WriterState, Writing};
 use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite};
-use crate::segment::list::Rows;
+use crate::segment::rows::Rows;
 
 /// The offsets whose records a log has lost, as [`Log::accept_damage`] returns them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

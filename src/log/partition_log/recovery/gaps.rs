@@ -12,7 +12,7 @@ use ketcd_base::warn;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::segment_list::SegmentList;
 use crate::partition_log::writer_queue::{WriterState, Writing};
-use crate::segment::list::Notes;
+use crate::segment::rows::Notes;
 
 impl Writing<'_, WriterState> {
     /// Puts the log back into `cleaner-offset-checkpoint` if its `ketcd-segments` says that it may have gaps.

@@ -48,8 +48,8 @@ use crate::partition_log::writer_queue::{Closed, WriterState, Writing};
 use crate::producers::Producers;
 use crate::producers::transactions::OngoingTransactions;
 use crate::segment::Segment;
-use crate::segment::list::{Notes, Rows};
-use crate::segment::listing::Listing;
+use crate::segment::directory_files::DirectoryFiles;
+use crate::segment::rows::{Notes, Rows};
 use crate::segment::scan::Scan;
 
 impl Writing<'_, WriterState> {
@@ -86,14 +86,18 @@ impl Writing<'_, WriterState> {
     }
 
     /// Fails with [`Unusable::EndMissing`] if a log without segments is known to have had records, or may
-    /// have had records that no checkpoint shows. `listing` has the files that are left.
-    fn check_without_segments(&self, closed: &Closed, listing: Option<&Listing>) -> Result<(), Unusable> {
+    /// have had records that no checkpoint shows. `on_disk` has the files that are left.
+    fn check_without_segments(
+        &self,
+        closed: &Closed,
+        on_disk: Option<&DirectoryFiles>,
+    ) -> Result<(), Unusable> {
         let log = self.log;
         let start = log.log_start_offset();
         self.check_end(start.get())?;
 
         // A log that begins again is without segments for a moment, and then has their renamed files.
-        let was_emptied = listing.is_some_and(|listing| !listing.left_behind.is_empty());
+        let was_emptied = on_disk.is_some_and(|on_disk| !on_disk.left_behind.is_empty());
         let is_young = log.log_dir().young_logs.lock().contains(log.partition(), log.topic_id());
         if matches!(closed, Closed::Unclean) && is_young && !was_emptied {
             return Err(Unusable::EndMissing { end: start, known: start });
@@ -105,8 +109,8 @@ impl Writing<'_, WriterState> {
     fn open_files(&self, closed: &Closed, accepts_damage: bool) -> Result<Opened, FileError> {
         let log = self.log;
         if matches!(closed, Closed::New) {
-            let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
-            if listing.is_some_and(|listing| !listing.bases.is_empty()) {
+            let on_disk = DirectoryFiles::read(&log.log_dir().volume, &log.directory())?;
+            if on_disk.is_some_and(|on_disk| !on_disk.bases.is_empty()) {
                 // No known case leads here, but a new log must never write over another log. Set the old
                 // files aside as a stray: a log that stays on the disk, but is not served.
                 keep(&log.log_dir(), log.partition(), Offset::ZERO, NAME_IS_TAKEN)?;
@@ -139,18 +143,18 @@ impl Writing<'_, WriterState> {
         // Readers may still have the last file mapped, so that the file must not shrink.
         let has_readers = matches!(closed, Closed::Unfinished);
         let start = log.log_start_offset().get();
-        let listing = Listing::read(&log.log_dir().volume, &log.directory())?;
-        if !accepts_damage && listing.as_ref().is_none_or(|listing| listing.bases.is_empty()) {
-            self.check_without_segments(closed, listing.as_ref())?;
+        let on_disk = DirectoryFiles::read(&log.log_dir().volume, &log.directory())?;
+        if !accepts_damage && on_disk.as_ref().is_none_or(|on_disk| on_disk.bases.is_empty()) {
+            self.check_without_segments(closed, on_disk.as_ref())?;
         }
-        let Some(mut listing) = listing else { return self.begin_without_segments(start) };
+        let Some(mut on_disk) = on_disk else { return self.begin_without_segments(start) };
         let mut rows = SegmentList::read(&log.location())?;
-        self.raise_start_past_deleted(&listing, &rows)?;
+        self.raise_start_past_deleted(&on_disk, &rows)?;
         let start = log.log_start_offset().get();
-        for name in &listing.left_behind {
+        for name in &on_disk.left_behind {
             gate::remove_other_file(&log.log_dir().volume, &format!("{}/{name}", log.directory()))?;
         }
-        if listing.bases.is_empty() {
+        if on_disk.bases.is_empty() {
             self.forget_epochs()?;
             return self.begin_without_segments(start);
         }
@@ -164,7 +168,7 @@ impl Writing<'_, WriterState> {
             rows.retain(|row| row.end.offset <= log.recovery_point().get());
         }
         let mut recovered =
-            self.recover_segments(&mut listing, &rows, RecoveryOptions { accepts_damage, has_readers })?;
+            self.recover_segments(&mut on_disk, &rows, RecoveryOptions { accepts_damage, has_readers })?;
         let end = recovered.writer.end.offset;
         if start > end {
             // All records in the files were deleted before the stop, so the log continues empty at its start
@@ -176,7 +180,7 @@ impl Writing<'_, WriterState> {
                 "the log ends before its start offset; it continues empty at that offset"
             );
             let permit = self.permit_before_start(end)?;
-            for base in &listing.bases {
+            for base in &on_disk.bases {
                 self.remove_segment(&permit, *base)?;
             }
             self.forget_epochs()?;
@@ -202,7 +206,7 @@ impl Writing<'_, WriterState> {
             self.limit_checkpoints(end)?;
         }
         self.set_offsets(start, end, recovery_point);
-        self.through(&mut recovered.writer).load_producers(&listing, &rows, &recovered.segments)?;
+        self.through(&mut recovered.writer).load_producers(&on_disk, &rows, &recovered.segments)?;
 
         if recovered.is_as_closed(log) {
             recovered.writer.note_unchanged();
@@ -239,10 +243,10 @@ impl Writing<'_, WriterState> {
 
     /// Raises the log start offset if its checkpoint is stale or damaged. The true offset comes from a note
     /// in `ketcd-segments`, or from the segment files that were renamed for deletion.
-    fn raise_start_past_deleted(&self, listing: &Listing, rows: &Rows) -> Result<(), FileError> {
+    fn raise_start_past_deleted(&self, on_disk: &DirectoryFiles, rows: &Rows) -> Result<(), FileError> {
         let log = self.log;
         let recorded = log.log_start_offset().get();
-        let start = listing.log_start(
+        let start = on_disk.log_start(
             &log.log_dir().volume,
             &log.directory(),
             rows,

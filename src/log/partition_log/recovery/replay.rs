@@ -41,8 +41,8 @@ use crate::producers::transactions::{self, AbortedTransaction, OngoingTransactio
 use crate::producers::{Producers, snapshot};
 use crate::segment::Segment;
 use crate::segment::aborted::{Aborted, sum_of};
-use crate::segment::list::{Row, Rows};
-use crate::segment::listing::Listing;
+use crate::segment::directory_files::DirectoryFiles;
+use crate::segment::rows::{Row, Rows};
 use crate::segment::scan::{ScanOptions, scan_from};
 
 /// The state of the producers and their transactions, which advances as the batches of a log are read.
@@ -72,7 +72,7 @@ impl<'a> Replay<'a> {
         &mut self,
         log: &Log,
         segment: &Segment,
-        listing: &Listing,
+        on_disk: &DirectoryFiles,
         from: i64,
     ) -> io::Result<()> {
         let mut aborted = Vec::new();
@@ -82,7 +82,7 @@ impl<'a> Replay<'a> {
             // beyond the segment's end. Without a checksum to verify the file, an entry that is also beyond
             // the newest snapshot counts as damage.
             let listed = self.rows.ending_at(from).and_then(|row| row.aborted);
-            let newest = segment.end_offset().max(listing.snapshots.last().copied().unwrap_or_default());
+            let newest = segment.end_offset().max(on_disk.snapshots.last().copied().unwrap_or_default());
             aborted = read_aborted(log, segment, if listed.is_some() { i64::MAX } else { newest })?;
             aborted.retain(|transaction| transaction.last_offset < from);
 
@@ -140,11 +140,11 @@ impl Writing<'_> {
     /// snapshot at the start of a segment.
     pub(crate) fn load_producers(
         &mut self,
-        listing: &Listing,
+        on_disk: &DirectoryFiles,
         rows: &Rows,
         segments: &[Arc<Segment>],
     ) -> io::Result<()> {
-        self.writer.producers = match self.replay_producers(listing, rows, segments) {
+        self.writer.producers = match self.replay_producers(on_disk, rows, segments) {
             Err(error) if error.kind() == ErrorKind::InvalidData => {
                 warn!(
                     partition = %self.log.partition(),
@@ -152,11 +152,11 @@ impl Writing<'_> {
                     "the producer state is rebuilt from the start of a segment"
                 );
                 let (snapshots, inside): (Vec<i64>, Vec<i64>) =
-                    listing.snapshots.iter().partition(|at| listing.bases.binary_search(at).is_ok());
+                    on_disk.snapshots.iter().partition(|at| on_disk.bases.binary_search(at).is_ok());
                 for at in inside {
                     self.log.location().remove_snapshot(at)?;
                 }
-                self.replay_producers(&Listing { snapshots, ..listing.clone() }, rows, segments)
+                self.replay_producers(&DirectoryFiles { snapshots, ..on_disk.clone() }, rows, segments)
             }
             loaded => loaded,
         }?;
@@ -165,31 +165,31 @@ impl Writing<'_> {
 
     fn replay_producers(
         &self,
-        listing: &Listing,
+        on_disk: &DirectoryFiles,
         rows: &Rows,
         segments: &[Arc<Segment>],
     ) -> io::Result<Producers> {
         let log = self.log;
-        let (from, producers) = load_snapshot(log, listing, rows, self.writer.end.offset)?;
+        let (from, producers) = load_snapshot(log, on_disk, rows, self.writer.end.offset)?;
         let mut replay = Replay::new(log, rows, producers);
         for segment in segments {
             if segment.end_offset() <= from {
-                if precedes_missing_aborts(log, segment, listing, rows)? {
+                if precedes_missing_aborts(log, segment, on_disk, rows)? {
                     segment.aborts.set(Aborted::Lost);
                 } else {
-                    set_stored_aborted(segment, listing, rows);
+                    set_stored_aborted(segment, on_disk, rows);
                 }
                 continue;
             }
 
-            replay.continue_index(log, segment, listing, from)?;
-            let has_index = listing.aborted.contains(&segment.base_offset());
+            replay.continue_index(log, segment, on_disk, from)?;
+            let has_index = on_disk.aborted.contains(&segment.base_offset());
             if has_index || segment.aborts.with_loaded(<[_]>::is_empty) == Some(false) {
                 log.index_files().replace_aborted(segment)?;
             }
         }
 
-        replay.continue_index(log, &self.writer.segment, listing, from)?;
+        replay.continue_index(log, &self.writer.segment, on_disk, from)?;
         let Replay { mut producers, undecided, .. } = replay;
         self.set_undecided(undecided);
         if from < self.writer.end.offset {
@@ -203,7 +203,8 @@ impl<W> Writing<'_, W> {
     /// Removes all producer snapshots of a log. Call it when the log restarts empty.
     pub(crate) fn remove_snapshots(&self) -> io::Result<()> {
         let log = self.log;
-        for at in Listing::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots {
+        for at in DirectoryFiles::read(&log.log_dir().volume, &log.directory())?.unwrap_or_default().snapshots
+        {
             log.location().remove_snapshot(at)?;
         }
         Ok(())
@@ -212,9 +213,14 @@ impl<W> Writing<'_, W> {
 
 /// Whether a segment is missing after `segment`, and a row or a leftover `.txnindex` shows that it had
 /// aborted transactions. `segment` seems to extend over the offsets of such a missing segment.
-fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows: &Rows) -> io::Result<bool> {
+fn precedes_missing_aborts(
+    log: &Log,
+    segment: &Segment,
+    on_disk: &DirectoryFiles,
+    rows: &Rows,
+) -> io::Result<bool> {
     let later = segment.base_offset() + 1..segment.end_offset();
-    let has_index = !later.is_empty() && listing.aborted.range(later.clone()).next().is_some();
+    let has_index = !later.is_empty() && on_disk.aborted.range(later.clone()).next().is_some();
     if has_index && !segment.has_holes() {
         judge_end(log, rows, segment, later.end)?;
     }
@@ -226,7 +232,7 @@ fn precedes_missing_aborts(log: &Log, segment: &Segment, listing: &Listing, rows
 
 /// Tells a sealed segment whether its `.txnindex` has aborted transactions, and which checksum that file
 /// should have. Reads no file.
-fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
+fn set_stored_aborted(segment: &Segment, on_disk: &DirectoryFiles, rows: &Rows) {
     let base = segment.base_offset();
     let listed = rows.at(base, segment.size_bytes()).and_then(|row| row.aborted);
 
@@ -235,7 +241,7 @@ fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
     segment.aborts.set(match listed {
         Some(sum) if sum.bytes == 0 => Aborted::NONE,
         Some(sum) => Aborted::InFile(Some(sum)),
-        None if listing.aborted.contains(&base) => Aborted::InFile(None),
+        None if on_disk.aborted.contains(&base) => Aborted::InFile(None),
         None => Aborted::NONE,
     });
 }
@@ -243,27 +249,27 @@ fn set_stored_aborted(segment: &Segment, listing: &Listing, rows: &Rows) {
 /// Returns the offset and the producers of the newest valid snapshot up to `end`. Without such a snapshot, it
 /// returns offset 0 and no producers, so that the whole log is replayed. Removes the snapshots that are no
 /// longer needed, and tells the segment list which points remain.
-fn load_snapshot(log: &Log, listing: &Listing, rows: &Rows, end: i64) -> io::Result<(i64, Producers)> {
+fn load_snapshot(log: &Log, on_disk: &DirectoryFiles, rows: &Rows, end: i64) -> io::Result<(i64, Producers)> {
     let log_dir = log.log_dir();
-    let offsets = listing.bases.first().copied().unwrap_or_default()..=end;
+    let offsets = on_disk.bases.first().copied().unwrap_or_default()..=end;
     let mut loaded = None;
     let mut points = BTreeSet::new();
 
-    for at in listing.snapshots.iter().copied().rev() {
+    for at in on_disk.snapshots.iter().copied().rev() {
         if !offsets.contains(&at) {
             log.location().remove_snapshot(at)?;
         } else if loaded.is_none() {
             loaded = snapshot::decode(&log.location().read_derived(SegmentFile::Snapshot, at)?)
                 .map(|producers| (at, producers));
             keep_or_remove(log, &mut points, at, loaded.is_some())?;
-        } else if listing.bases.binary_search(&at).is_err() {
+        } else if on_disk.bases.binary_search(&at).is_err() {
             keep_or_remove(log, &mut points, at, rows.ending_at(at).is_some())?;
         }
     }
 
     // ORDER: the removal of a snapshot beyond the end is synced before any append. Otherwise a power failure
     // could bring the snapshot back when other records have taken its offsets.
-    if listing.snapshots.last().is_some_and(|newest| *newest > end) {
+    if on_disk.snapshots.last().is_some_and(|newest| *newest > end) {
         log_dir.volume.sync_directory(&log.directory())?;
     }
 

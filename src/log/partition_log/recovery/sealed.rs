@@ -17,8 +17,8 @@ use crate::partition_log::Log;
 use crate::segment::Segment;
 use crate::segment::holes::Hole;
 use crate::segment::judge::judge;
-use crate::segment::list::Rows;
 use crate::segment::raw_batches::header_at;
+use crate::segment::rows::Rows;
 use crate::segment::scan::{Scan, map_segment, next_position};
 
 /// Returns the first `count` of the segments with the base offsets `bases`, without keeping their files open.

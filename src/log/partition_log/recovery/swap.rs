@@ -52,7 +52,7 @@ use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
 use crate::segment::aborted::Aborted;
 use crate::segment::end::SegmentEnd;
-use crate::segment::list::{Row, Rows};
+use crate::segment::rows::{Row, Rows};
 use crate::segment::scan::{Scan, ScanOptions, map_file, scan};
 
 /// The files of a cleaned segment, in the order of their renames. Renaming the last file to `.log.swap`

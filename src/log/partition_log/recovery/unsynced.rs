@@ -23,11 +23,11 @@ use crate::partition_log::writer::Writer;
 use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::segment::Segment;
+use crate::segment::directory_files::DirectoryFiles;
 use crate::segment::end::SegmentEnd;
 use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::judge;
-use crate::segment::list::{Row, Rows};
-use crate::segment::listing::Listing;
+use crate::segment::rows::{Row, Rows};
 use crate::segment::scan::Scan;
 
 #[derive(Debug, Clone, Copy)]
@@ -41,17 +41,17 @@ pub(super) struct RecoveryOptions {
 }
 
 impl Writing<'_, WriterState> {
-    /// Recovers the segments in `listing`, keeping everything up to the first bad batch after the recovery
-    /// point. Removed segments are also removed from `listing`. `rows` must have only rows that can be
+    /// Recovers the segments in `on_disk`, keeping everything up to the first bad batch after the recovery
+    /// point. Removed segments are also removed from `on_disk`. `rows` must have only rows that can be
     /// trusted: after a power failure, these are the rows up to the recovery point.
     pub(super) fn recover_segments(
         &self,
-        listing: &mut Listing,
+        on_disk: &mut DirectoryFiles,
         rows: &Rows,
         options: RecoveryOptions,
     ) -> Result<Opened, FileError> {
         let log = self.log;
-        let bases = listing.bases.clone();
+        let bases = on_disk.bases.clone();
         let epochs = read_epochs(&log.log_dir().volume, &log.directory())?;
         // Without `leader-epoch-checkpoint`, all segments are scanned to restore the leader epochs.
         let first = match &epochs {
@@ -81,12 +81,12 @@ impl Writing<'_, WriterState> {
                     recovery.seal(scanned, next)?
                 }
                 Some(next) if next <= log.log_start_offset().get() => {
-                    *listing = self.remove_deleted_segments(&bases, next)?;
-                    return self.recover_segments(listing, rows, options);
+                    *on_disk = self.remove_deleted_segments(&bases, next)?;
+                    return self.recover_segments(on_disk, rows, options);
                 }
                 _ => {
                     let writer = self.end_log(scanned, later, options)?;
-                    listing.bases.truncate(at + 1);
+                    on_disk.bases.truncate(at + 1);
                     return Ok(recovery.finish(writer)?);
                 }
             }
@@ -156,7 +156,7 @@ impl Writing<'_, WriterState> {
     /// Removes the segments before `end`, which must not exceed the log start offset, and lists the directory
     /// again. Such segments remain if their deletion has failed, and a gap after them must not be taken for
     /// the end of the log.
-    fn remove_deleted_segments(&self, bases: &[i64], end: i64) -> Result<Listing, FileError> {
+    fn remove_deleted_segments(&self, bases: &[i64], end: i64) -> Result<DirectoryFiles, FileError> {
         let log = self.log;
         let permit = self.permit_before_start(end)?;
         for base in bases.iter().take_while(|base| **base < end) {
@@ -167,7 +167,7 @@ impl Writing<'_, WriterState> {
             );
             self.remove_segment(&permit, *base)?;
         }
-        Ok(Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
+        Ok(DirectoryFiles::read(&log.log_dir().volume, &log.directory())?.ok_or(Unusable::Closed)?)
     }
 }
 

@@ -23,8 +23,8 @@ use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
 use crate::segment::holes::Hole;
 use crate::segment::judge::{Evidence, LastWrite, judge};
-use crate::segment::list::Rows;
 use crate::segment::raw_batches::header_at;
+use crate::segment::rows::Rows;
 use crate::segment::scan::{Scan, ScanOptions, continues, scan_from};
 
 /// A compacted segment of up to this size is checked as a whole, even for a read of a part of it.

@@ -1,6 +1,6 @@
 //! [`SegmentList`] reads and changes the file `ketcd-segments` of one log (rule S17).
 //!
-//! The file has *rows* and *notes*, whose format is in [`crate::segment::list`]. A row describes a segment up
+//! The file has *rows* and *notes*, whose format is in [`crate::segment::rows`]. A row describes a segment up
 //! to a position, so that recovery need not read the batches before it. A note is a fact about the whole log.
 //! A *point* is an offset that has a row and a producer snapshot: recovery and truncation can begin there.
 //!
@@ -41,7 +41,7 @@ use crate::format::file_names::SEGMENT_LIST;
 use crate::log_dir::gate;
 use crate::segment::Segment;
 use crate::segment::end::LastBatch;
-use crate::segment::list::{Notes, Row, Rows};
+use crate::segment::rows::{Notes, Row, Rows};
 use crate::segment::scan::next_position;
 
 /// A list with fewer superseded lines than this is not worth the syncs of a rewrite.

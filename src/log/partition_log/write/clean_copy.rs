@@ -25,7 +25,7 @@ use crate::error::Unusable;
 use crate::format::offset;
 use crate::partition_log::Log;
 use crate::partition_log::writer_queue::Writing;
-use crate::segment::list::{CleanCopy, Rows};
+use crate::segment::rows::{CleanCopy, Rows};
 
 /// What a leader tells a follower about the compaction of its log. Either offset is 0 if the follower has
 /// reached it, or if the leader's version of ketcd does not send it.

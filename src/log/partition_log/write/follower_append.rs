@@ -17,7 +17,7 @@ use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
 use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::RemovalReason;
-use crate::segment::list::Notes;
+use crate::segment::rows::Notes;
 
 impl Log {
     /// Appends the leader's batches unchanged, with their offsets and epochs. If a batch is invalid, the

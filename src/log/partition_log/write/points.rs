@@ -20,7 +20,7 @@ use crate::partition_log::writer_queue::Writing;
 use crate::producers::snapshot;
 use crate::segment::Segment;
 use crate::segment::index::FilesGuard;
-use crate::segment::list::{Notes, Row};
+use crate::segment::rows::{Notes, Row};
 
 /// Between two points, a log grows by at least this many times the size of its producer snapshot. That limits
 /// the cost of points in a log with many producers.

@@ -20,7 +20,7 @@ use crate::partition_log::first_offset;
 use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
-use crate::segment::list::Notes;
+use crate::segment::rows::Notes;
 use crate::segment::scan::{ScanOptions, scan_from};
 
 impl Log {

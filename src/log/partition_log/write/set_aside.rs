@@ -23,7 +23,7 @@ use crate::partition_log::recovery::repair;
 use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::producers::transactions::OngoingTransactions;
 use crate::removal_reason::RemovalReason;
-use crate::segment::listing::Listing;
+use crate::segment::directory_files::DirectoryFiles;
 use crate::segment::scan::map_segment;
 
 /// The name that error messages give to the making of a stray.
@@ -129,7 +129,7 @@ impl Writing<'_, WriterState> {
         }
 
         // If the log's directory is gone, no record is left to save. An error would block the repair forever.
-        let mut bases = Listing::read(&log_dir.volume, &log.directory())?.unwrap_or_default().bases;
+        let mut bases = DirectoryFiles::read(&log_dir.volume, &log.directory())?.unwrap_or_default().bases;
         bases.retain(|other| *other >= base.get());
         let stray = log.topic_id().of_set_aside(last, election).of_copy_in(log_dir.directory_id);
         self.make_stray(stray, base.max(log.log_start_offset()), |to| self.link_segments(bases, to))

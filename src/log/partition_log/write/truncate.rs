@@ -38,8 +38,8 @@ use crate::partition_log::writer_queue::{WriterState, Writing};
 use crate::producers::transactions::OngoingTransactions;
 use crate::removal_reason::RemovalReason;
 use crate::segment::Segment;
-use crate::segment::list::Rows;
-use crate::segment::listing::Listing;
+use crate::segment::directory_files::DirectoryFiles;
+use crate::segment::rows::Rows;
 use crate::segment::scan::{Scan, ScanOptions, resume};
 
 impl Log {
@@ -238,7 +238,8 @@ impl Writing<'_> {
         let (rows, start) = self.cut_list(cut)?;
         // The directory is listed before the later segments are removed, because their snapshots show how far
         // the aborted transactions of the target segment may reach.
-        let listing = Listing::read(&log.log_dir().volume, &log.directory())?.ok_or(ErrorKind::NotFound)?;
+        let on_disk =
+            DirectoryFiles::read(&log.log_dir().volume, &log.directory())?.ok_or(ErrorKind::NotFound)?;
 
         // ORDER: extensions end before the file is cut. An extension may still be queued for the old
         // `Segment`, and must not change the file once the new `Segment` has it.
@@ -278,7 +279,7 @@ impl Writing<'_> {
             .set_holes(target.holes().into_iter().filter(|hole| hole.offsets.end < cut.end_offset).collect());
 
         let sealed: Vec<_> = segments.iter().take(at).cloned().collect();
-        self.load_producers(&listing, &rows, &sealed)?;
+        self.load_producers(&on_disk, &rows, &sealed)?;
 
         let mut all = sealed;
         all.push(Arc::clone(&self.writer.segment));

@@ -5,7 +5,7 @@ use ketcd_base::sys::Volume;
 use super::*;
 use crate::background::io_threads::Work;
 use crate::background::stop_signal::Stop;
-use crate::dirs::scrub::scrub;
+use crate::manager::scrub::scrub;
 use crate::tests::compacting::roll;
 use crate::tests::compacting::transactions::{data, marker};
 use crate::{ReadError, ReadOptions, Unusable, invalidate_segment_lists};

@@ -8,7 +8,7 @@ use ketcd_config::TopicConfig;
 use ketcd_protocol::records::batch;
 
 use crate::background::stop_signal::Stop;
-use crate::dirs::scrub;
+use crate::manager::scrub;
 use crate::partition_log::recovery::repair;
 use crate::segment::scan::index_of;
 use crate::testing::*;

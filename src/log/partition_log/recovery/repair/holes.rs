@@ -13,7 +13,7 @@ use crate::log_dir::offset_checkpoints::{Checkpoint, OffsetCheckpoints};
 use crate::log_dir::on_disk::read_list;
 use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite, judge, judge_border};
-use crate::segment::list::Rows;
+use crate::segment::rows::Rows;
 use crate::segment::scan::{Scan, map_segment};
 
 /// Finds the holes of the log in the directory `partition` of a log directory. Reads the whole log. With
@@ -25,22 +25,22 @@ pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Re
     // during a dry run, and newer evidence would make the segments seem too short.
     let checkpoints = OffsetCheckpoints::read(volume)?;
     let rows = read_list(volume, partition)?.map(|(_, rows)| rows).unwrap_or_default();
-    let listing = list_files(volume, partition)?;
+    let on_disk = list_files(volume, partition)?;
 
     let name = TopicPartition::from_directory_name(partition);
     let checkpoint = |kind| checkpoints.find(kind, name.as_ref()?);
     // This is `None` for a copy of a partition's directory, which the checkpoints do not list.
     let known_end = checkpoint(Checkpoint::RecoveryPoint).max(checkpoint(Checkpoint::HighWatermark));
     // Until the broker has completed a swap, records that seem to be missing may be in the cleaned segment.
-    let is_known = known_end.is_some() && !listing.has_unfinished_swap();
-    let rows = if listing.has_unfinished_swap() { Rows::default() } else { rows };
+    let is_known = known_end.is_some() && !on_disk.has_unfinished_swap();
+    let rows = if on_disk.has_unfinished_swap() { Rows::default() } else { rows };
     let is_compacted = checkpoint(Checkpoint::Cleaner).is_some() || rows.notes.allow_gaps();
 
     let log_start = if is_known && checkpoints.log_starts_are_certain() {
         let recorded = checkpoint(Checkpoint::LogStart).unwrap_or_default();
-        listing.log_start(volume, partition, &rows, recorded, is_compacted)?
+        on_disk.log_start(volume, partition, &rows, recorded, is_compacted)?
     } else {
-        listing.bases.first().copied().unwrap_or_default()
+        on_disk.bases.first().copied().unwrap_or_default()
     };
 
     let evidence = Evidence {
@@ -52,7 +52,7 @@ pub fn holes(volume: &Arc<Volume>, partition: &str, allows_gaps: bool) -> io::Re
         verify_from: i64::MIN,
         interval_bytes: u32::MAX,
     };
-    holes_in(volume, partition, &listing.bases, evidence, |_| true)
+    holes_in(volume, partition, &on_disk.bases, evidence, |_| true)
 }
 
 /// Finds the holes in each segment of `bases` whose range of offsets `chosen` accepts. `evidence` applies to

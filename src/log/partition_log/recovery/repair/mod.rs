@@ -43,7 +43,7 @@ use crate::format::file_names::{SEGMENT_LIST, SegmentFile};
 use crate::log_dir::gate;
 use crate::log_dir::on_disk::read_list;
 use crate::producers::transactions::encode_index;
-use crate::segment::listing::Listing;
+use crate::segment::directory_files::DirectoryFiles;
 use crate::segment::scan::map_segment;
 
 /// The suffix under which the old file of a repaired segment is kept. Later repairs of the same segment add a
@@ -174,7 +174,7 @@ fn outside_of_segment(map: &Map, range: &Range<usize>) -> io::Error {
 }
 
 /// Lists the files of a log. A missing directory is an error, so that it cannot pass for a log without holes.
-fn list_files(volume: &Volume, partition: &str) -> io::Result<Listing> {
+fn list_files(volume: &Volume, partition: &str) -> io::Result<DirectoryFiles> {
     let missing = || io::Error::new(ErrorKind::NotFound, format!("the directory {partition} is missing"));
-    Listing::read(volume, partition)?.ok_or_else(missing)
+    DirectoryFiles::read(volume, partition)?.ok_or_else(missing)
 }

@@ -133,7 +133,7 @@ impl ActiveFile {
         };
         match extend(wanted) {
             Err(error) if least > size && least < wanted => {
-                debug!(%error, "not enough space for a whole step");
+                debug!(target: "ketcd::log::segment::extension", %error, "not enough space for a whole step");
                 extend(least)
             }
             done => done,

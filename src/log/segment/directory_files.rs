@@ -1,7 +1,4 @@
 //! Lists the files in a partition's directory, and finds the log start offset that they imply.
-//!
-//! A [`Listing`] comes from the file system. It is not the *list*, the file `ketcd-segments`, whose rows
-//! [`super::list`] explains.
 
 use std::collections::BTreeSet;
 use std::io;
@@ -10,7 +7,7 @@ use std::sync::Arc;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::small_file::if_present;
 
-use super::list::Rows;
+use super::rows::Rows;
 use super::scan::{ScanOptions, map_file, scan};
 use crate::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
 
@@ -19,7 +16,7 @@ const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, ".t
 
 /// The files of a partition's directory.
 #[derive(Debug, Clone, Default)]
-pub(crate) struct Listing {
+pub(crate) struct DirectoryFiles {
     /// The base offsets of the segments, in ascending order.
     pub bases: Vec<i64>,
     /// The offsets of the producer snapshots, in ascending order.
@@ -30,25 +27,25 @@ pub(crate) struct Listing {
     pub left_behind: Vec<String>,
 }
 
-impl Listing {
+impl DirectoryFiles {
     /// Lists `directory`. Returns `None` if it does not exist.
     pub fn read(volume: &Volume, directory: &str) -> io::Result<Option<Self>> {
         let Some(entries) = volume.list(directory)? else { return Ok(None) };
-        let mut listing = Self::default();
+        let mut files = Self::default();
         for entry in entries {
             if let Some(base) = SegmentFile::Log.base_offset(&entry.name) {
-                listing.bases.push(base);
+                files.bases.push(base);
             } else if let Some(at) = SegmentFile::Snapshot.base_offset(&entry.name) {
-                listing.snapshots.push(at);
+                files.snapshots.push(at);
             } else if let Some(base) = SegmentFile::TxnIndex.base_offset(&entry.name) {
-                listing.aborted.insert(base);
+                files.aborted.insert(base);
             } else if LEFT_BEHIND.iter().any(|suffix| entry.name.ends_with(suffix)) {
-                listing.left_behind.push(entry.name);
+                files.left_behind.push(entry.name);
             }
         }
-        listing.bases.sort_unstable();
-        listing.snapshots.sort_unstable();
-        Ok(Some(listing))
+        files.bases.sort_unstable();
+        files.snapshots.sort_unstable();
+        Ok(Some(files))
     }
 
     /// Returns the log start offset. After a crash, the offset that is `recorded` in the checkpoint may date

@@ -1,4 +1,5 @@
-//! The log directories of a broker: opening them and their logs.
+//! Manages all log directories of a broker and their logs, like Kafka's `LogManager`: opens them, keeps them
+//! in order, and closes them. [`crate::log_dir`] has the state of a single directory.
 
 mod housekeeping;
 mod owner;
