@@ -28,8 +28,8 @@ use crate::segment::Segment;
 
 /// Interval of the rounds.
 pub(super) const ROUND: Duration = Duration::from_secs(1);
-/// Kafka's checkpoints can only be written whole. To limit that cost, those that may lag are delayed by one
-/// round per this many lines.
+/// A checkpoint that may lag is delayed by one round per this many lines, because Kafka's checkpoints can
+/// only be written whole.
 const LINES_PER_ROUND: usize = 5_000;
 /// Housekeeping checks that a log still has its active file until this number of seconds after its last
 /// append or read.
@@ -47,7 +47,7 @@ pub(crate) const WRITTEN: [Checkpoint; 3] =
 
 type ThreadBody = dyn FnOnce(&Weak<LogDirsInner>, &Stop) + Send;
 
-/// The threads.
+/// The background threads of the log directories: housekeeping, the scrub, and the detection of hangs.
 #[derive(Debug)]
 pub(crate) struct Housekeeper {
     stop: Arc<Stop>,
@@ -83,7 +83,7 @@ impl Housekeeper {
     }
 }
 
-/// The thread of the directory number `at`.
+/// Runs a round of housekeeping each second in the directory number `at`, until `stop` is set.
 fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
     while !stop.wait(ROUND) {
         let Some(shared) = shared.upgrade() else { return };
@@ -97,7 +97,7 @@ fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
 pub(crate) struct HousekeepingState {
     number: u64,
     next_retention: Millis,
-    /// Set while a retention check waits for it.
+    /// The confirmation of the topics' settings by etcd, while a retention check waits for it (rule S16).
     confirmation: Option<Confirmation>,
     /// Next check for expired producers, on [`ketcd_base::types::Clock::elapsed_ms`].
     next_expiry: Millis,
@@ -379,7 +379,7 @@ fn is_behind(written: &OffsetCheckpoints, kind: Checkpoint, log: &Log) -> bool {
     offset_for(kind, log) != written.get(kind, log.partition())
 }
 
-/// The thread that detects disks that hang.
+/// Watches for disks that hang, until `stop` is set.
 fn watch_for_hangs(shared: &Weak<LogDirsInner>, stop: &Stop) {
     let mut detectors = Vec::new();
     while !stop.wait(hang::TICK) {

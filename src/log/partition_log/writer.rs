@@ -271,6 +271,7 @@ impl Writing<'_> {
         Ok(())
     }
 
+    /// Writes a batch without copying it, and notes if Linux has delayed that write.
     fn write_large(&self, head: &[u8], body: &[u8], position: u64) -> std::io::Result<()> {
         let log_dir = self.log.log_dir();
         let start = log_dir.clock.elapsed();
@@ -327,6 +328,7 @@ impl Writing<'_> {
         Ok(())
     }
 
+    /// Rolls the active segment if the batch must begin a new one, and extends the file if it is too short.
     fn roll_or_extend(
         &mut self,
         header: &BatchHeader,

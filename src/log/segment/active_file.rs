@@ -89,6 +89,7 @@ impl ActiveFile {
         is_short && !self.extending.swap(true, Ordering::Relaxed)
     }
 
+    /// Returns the size of the next extension, for a segment that has `position` bytes.
     fn next_step(&self, position: u32) -> u32 {
         step(if self.reserves.load(Ordering::Relaxed) { position / RESERVED_PART } else { position })
     }
@@ -116,6 +117,7 @@ impl ActiveFile {
         result
     }
 
+    /// Does the work of [`ActiveFile::extend`], while the caller holds the lock `sealed`.
     fn extend_locked(&self, position: u32, need: u32, capacity: u32, reserves: bool) -> std::io::Result<()> {
         let Some(file) = self.handle() else { return Ok(()) };
         let size = self.size_bytes();

@@ -143,6 +143,7 @@ impl Writing<'_, WriterState> {
         }
     }
 
+    /// Returns what a clean stop stores about the log, or `None` if it was not `closed` cleanly.
     fn clean_end(&self, closed: &Closed) -> Option<LogEnd> {
         let log = self.log;
         let Closed::Clean { active_base, active_position } = *closed else { return None };

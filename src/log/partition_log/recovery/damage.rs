@@ -190,6 +190,7 @@ impl Writing<'_, WriterState> {
         Ok(Unusable::EndMissing { end, known: offset(hole.offsets.end.max(self.known_end())) })
     }
 
+    /// Whether one of the segments at `bases` begins with a batch.
     fn has_batches(&self, bases: &[i64]) -> io::Result<bool> {
         for base in bases {
             let file =

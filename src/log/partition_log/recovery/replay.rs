@@ -163,6 +163,7 @@ impl Writing<'_> {
         Ok(())
     }
 
+    /// Makes one attempt of [`Writing::load_producers`], with the snapshots in `on_disk`.
     fn replay_producers(
         &self,
         on_disk: &DirectoryFiles,

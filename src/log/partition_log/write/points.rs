@@ -94,6 +94,8 @@ impl Writing<'_> {
         });
     }
 
+    /// Captures a point if one is due, and lets a storage thread write it and the new index entries. `job` is
+    /// dropped when that thread is done.
     fn capture_and_store(&mut self, job: impl Send + 'static) {
         let point = self.writer.is_point_due().then(|| self.capture_point());
         let segment = Arc::clone(&self.writer.segment);
@@ -122,6 +124,7 @@ impl Writing<'_> {
         self.write_point().map_err(|error| self.log.point_failed(error))
     }
 
+    /// Captures the state at the log's end, and sets the position at which the next point is due.
     fn capture_point(&mut self) -> Point {
         let log_dir = self.log.log_dir();
         let snapshot = snapshot::encode(&self.writer.producers, log_dir.clock.latest_ms());

@@ -245,6 +245,7 @@ impl Writing<'_, WriterState> {
         })
     }
 
+    /// Whether the active segment has offsets before the log start offset.
     fn begins_in_active_segment(&self) -> bool {
         let segments = self.log.segments_ref();
         let active = segments.as_ref().and_then(|all| all.last());
@@ -335,6 +336,7 @@ impl Writing<'_> {
         rolled.map(|()| deleted.len())
     }
 
+    /// Returns the evidence with which the gate is asked to let the `deleted` segments go.
     fn reason_to_delete(&self, deleted: &[Arc<Segment>], config: &TopicConfig, now: Millis) -> RemovalReason {
         let log = self.log;
         let start = log.log_start_offset().get();
@@ -388,6 +390,7 @@ impl Writing<'_> {
         count
     }
 
+    /// Whether `retention.ms` has passed at `now` since the segment was last written.
     fn is_too_old(&self, segment: &Arc<Segment>, config: &TopicConfig, now: Millis) -> bool {
         let Some(retention_ms) = config.retention_ms else { return false };
         let is_old = |written: Millis| now.saturating_sub(written) > retention_ms;

@@ -91,6 +91,7 @@ impl Log {
 }
 
 impl Writing<'_, WriterState> {
+    /// Truncates the log to `end` or keeps all of it as a stray, as [`Log::truncate_diverged`] describes.
     fn truncate_or_keep(&mut self, end: Offset, records: Diverged) -> Result<(), Unusable> {
         let log = self.log;
         self.open()?;
@@ -120,6 +121,7 @@ impl Writing<'_, WriterState> {
         self.rewrite(KEEP, |open| open.restart_keeping_stray(begin))
     }
 
+    /// Makes a stray of the segments from `base` on, unless the log has reached the epoch of `election`.
     fn link_to_stray(&self, base: Offset, election: LeaderEpoch) -> io::Result<()> {
         let log = self.log;
         let log_dir = log.log_dir();
@@ -170,6 +172,7 @@ impl Writing<'_, WriterState> {
         log_dir.volume.sync_directory("")
     }
 
+    /// Hard-links or copies the segments at `bases` into the directory `to`, and syncs them.
     fn link_segments(&self, bases: impl IntoIterator<Item = i64>, to: &str) -> io::Result<()> {
         let volume = &self.log.log_dir().volume;
         for base in bases {
@@ -208,6 +211,7 @@ impl Writing<'_, WriterState> {
 }
 
 impl Writing<'_> {
+    /// Keeps the whole log as a stray, and begins an empty log at `at` in a new directory.
     fn restart_keeping_stray(&mut self, at: Offset) -> Result<(), FileError> {
         let log = self.log;
         let log_dir = log.log_dir();

@@ -165,6 +165,7 @@ impl Writing<'_> {
         Ok(())
     }
 
+    /// Replaces all segments by an empty segment at `at`. The caller holds the lock `syncs.running`.
     fn restart(&mut self, permit: &Permit, at: Offset) -> Result<(), FileError> {
         let log = self.log;
         // ORDER: the recovery point is lowered first, so that segments which a crash leaves behind do not
@@ -355,6 +356,7 @@ impl<W> Writing<'_, W> {
         self.limit_checkpoint(Checkpoint::HighWatermark, end)
     }
 
+    /// Lowers the log's entry in the checkpoint of this `kind` to at most `end`, on the disk.
     fn limit_checkpoint(&self, kind: Checkpoint, end: i64) -> Result<(), Unusable> {
         let partition = self.log.partition().clone();
         self.log.log_dir().store(kind, move |offsets| {
