@@ -215,7 +215,7 @@ pub use partition_log::failing::{FailingLog, LogHealth};
 pub use partition_log::read::ahead::{ReadAhead, ReadAheadCredit};
 pub use partition_log::read::by_timestamp::{FoundOffset, find_in_batch};
 pub use partition_log::read::{Read, ReadCursor, ReadOptions};
-pub use partition_log::recovery::damage::Missing;
+pub use partition_log::recovery::damage::{Missing, MissingPart};
 pub use partition_log::recovery::repair;
 pub use partition_log::tiering::SegmentSummary;
 pub use partition_log::write::append::AppendResult;

@@ -7,11 +7,12 @@
 
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{BrokerId, LeaderEpoch};
+use ketcd_log::MissingPart;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 
-use super::election::last_copy::{self, MissingPart};
+use super::election::last_copy;
 use super::election::{self, ElectionRules};
 use super::members;
 
@@ -41,6 +42,15 @@ pub enum OfflineReason {
 }
 
 impl OfflineReason {
+    /// Returns the reason for a log that was found damaged when it was opened.
+    pub const fn of_damage(missing: Option<MissingPart>) -> Self {
+        match missing {
+            None => Self::Damaged,
+            Some(MissingPart::End) => Self::Shortened,
+            Some(MissingPart::WholeLog) => Self::Gone,
+        }
+    }
+
     pub const fn reason(self) -> &'static str {
         match self {
             Self::Damaged => "committed records are missing or damaged there",

@@ -36,6 +36,7 @@ use self::epochs::EpochCache;
 use self::expiry::Expiry;
 use self::failing::FailureState;
 use self::read::read_committed::UnstableOffsets;
+use self::recovery::damage::MissingPart;
 use self::registry::{LogRegistry, Usage};
 use self::segment_list::SegmentList;
 use self::write::sync::Syncs;
@@ -99,10 +100,6 @@ pub struct Log {
     /// Whether the log's offsets and open transactions are known. If they are not, for example after an
     /// unclean stop, the log must be opened to find them.
     recovered: AtomicBool,
-    /// Whether the last attempt to open the log found that its end is missing ([`Log::lacks_end`]).
-    lacks_end: AtomicBool,
-    /// Whether the log's whole directory was gone when its end was found missing ([`Log::lacks_directory`]).
-    lacks_directory: AtomicBool,
     /// The segments of an open log; `None` while the log is closed.
     ///
     /// Invariant: their base offsets rise strictly, and the last segment is the one to which the writer
@@ -133,7 +130,7 @@ pub struct Log {
     /// The listener that [`Log::on_append`] has set.
     appended: Callback<dyn Fn(Offset, usize) + Send + Sync>,
     /// The listener that [`Log::on_damage`] has set.
-    damaged: Callback<dyn Fn() + Send + Sync>,
+    damaged: Callback<dyn Fn(Option<MissingPart>) + Send + Sync>,
 }
 
 impl Log {
@@ -159,8 +156,6 @@ impl Log {
             size_bytes: AtomicU64::new(end.size_bytes),
             first_largest_timestamp: AtomicI64::new(end.first_largest_timestamp),
             recovered: AtomicBool::new(recovered),
-            lacks_end: AtomicBool::new(false),
-            lacks_directory: AtomicBool::new(false),
             segments: ArcSwapOption::empty(),
             swapping: RwLock::new(()),
             uncommitted_reads: AtomicU32::new(0),
@@ -275,24 +270,11 @@ impl Log {
         self.appended.set(Box::new(listener));
     }
 
-    /// Sets the listener that is called each time the log's files are opened and found damaged. It runs
-    /// before the error is returned, on a storage thread that holds no lock. Only the first call of
-    /// `on_damage` has an effect.
-    pub fn on_damage(&self, report: impl Fn() + Send + Sync + 'static) {
+    /// Sets the listener that is called each time the log's files are opened and found damaged. It gets
+    /// the missing part, or `None` if intact records follow the damage. It runs before the error is returned,
+    /// on a storage thread that holds no lock. Only the first call of `on_damage` has an effect.
+    pub fn on_damage(&self, report: impl Fn(Option<MissingPart>) + Send + Sync + 'static) {
         self.damaged.set(Box::new(report));
-    }
-
-    /// Whether the last attempt to open the log has failed with [`Unusable::EndMissing`]. Unlike
-    /// [`Log::damage`], this is already known when the listener of [`Log::on_damage`] runs, and also while a
-    /// storage thread works on the log.
-    pub fn lacks_end(&self) -> bool {
-        self.lacks_end.load(Ordering::Acquire)
-    }
-
-    /// Whether the log [lacks its end](Log::lacks_end) because its whole directory is gone. A power failure
-    /// cannot explain such a loss.
-    pub fn lacks_directory(&self) -> bool {
-        self.lacks_end() && self.lacks_directory.load(Ordering::Acquire)
     }
 
     /// Whether the log is open, which means that it has its segments in memory and its active file open.

@@ -505,7 +505,6 @@ impl Writing<'_, WriterState> {
     /// Makes `writer` the writer of the log, whose files have just been opened.
     pub(crate) fn opened(&mut self, writer: Writer) {
         self.note_opened();
-        self.log.lacks_end.store(false, Ordering::Release);
         *self.writer = WriterState::Open(Box::new(writer));
         self.note_files_opened();
     }

@@ -8,6 +8,7 @@ use ketcd_config::TopicConfig;
 
 #[cfg(doc)]
 use super::Log;
+use super::recovery::damage::MissingPart;
 use super::writer_queue::{WriterState, Writing};
 use super::{are_in_order, contains};
 use crate::error::Unusable;
@@ -97,18 +98,15 @@ impl<W> Writing<'_, W> {
 }
 
 impl Writing<'_, WriterState> {
-    /// Records whether the log lacks its end or its directory, and calls the listener of [`Log::on_damage`].
-    /// Waits for the disk.
+    /// Tells the listener of [`Log::on_damage`] which part of the log is missing. Waits for the disk.
     pub(super) fn report_damage(&self, error: &Unusable) {
         let log = self.log;
-        if matches!(error, Unusable::EndMissing { .. }) {
+        let missing = matches!(error, Unusable::EndMissing { .. }).then(|| {
             let is_gone = matches!(log.log_dir().volume.list(&log.directory()), Ok(None));
-            log.lacks_directory.store(is_gone, Ordering::Release);
-            log.lacks_end.store(true, Ordering::Release);
-        }
-
+            if is_gone { MissingPart::WholeLog } else { MissingPart::End }
+        });
         if let Some(report) = log.damaged.get() {
-            report();
+            report(missing);
         }
     }
 

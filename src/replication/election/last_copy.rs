@@ -12,20 +12,12 @@
 
 use ketcd_base::types::LeaderEpoch;
 use ketcd_base::types::mutation::{Mutation, mutated};
+use ketcd_log::MissingPart;
 use ketcd_metadata::image::{ReplicaData, ReplicaEntry};
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
 
 use crate::members;
-
-/// Which part of a replica's log is missing.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum MissingPart {
-    /// The log ends before records that it had. A power failure can cause that.
-    End,
-    /// The disk or the directory of the log is gone.
-    WholeLog,
-}
 
 /// Returns the change that `me`, the last eligible replica, must write before it continues without the
 /// `missing` records. `last_role` is the newest leader epoch in which it led or followed.

@@ -296,11 +296,10 @@ impl Partition {
                 }
             });
             let partition = Weak::clone(me);
-            log.on_damage(move || {
+            log.on_damage(move |missing| {
                 if let Some(partition) = partition.upgrade() {
-                    // The receiver is not needed: a task of the broker finds the offline replica and repairs
-                    // its log.
-                    drop(partition.take_offline(partition.kind_of_damage()));
+                    // The receiver is not needed: the replica's life observes it, and repairs its log.
+                    drop(partition.take_offline(crate::OfflineReason::of_damage(missing)));
                 }
             });
             Self {

@@ -67,17 +67,6 @@ impl Partition {
         stages
     }
 
-    /// Returns the reason for which the replica goes offline after damage was found while its log was opened.
-    pub(super) fn kind_of_damage(&self) -> OfflineReason {
-        if self.log.lacks_directory() {
-            OfflineReason::Gone
-        } else if self.log.lacks_end() {
-            OfflineReason::Shortened
-        } else {
-            OfflineReason::Damaged
-        }
-    }
-
     /// Returns why this replica is offline and how far its removal from the partition record has come, or
     /// `None` if the replica is online.
     pub fn offline_state(&self) -> Option<(OfflineReason, Stage)> {

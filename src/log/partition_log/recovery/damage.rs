@@ -22,6 +22,15 @@ use crate::segment::holes::{Hole, HoleKind};
 use crate::segment::judge::{Evidence, LastWrite};
 use crate::segment::rows::Rows;
 
+/// Which part of a log is missing, if it is [`Unusable::EndMissing`].
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum MissingPart {
+    /// The log ends before records that it had. A power failure can cause that.
+    End,
+    /// The disk or the directory of the log is gone. A power failure cannot explain that.
+    WholeLog,
+}
+
 /// The offsets whose records a log has lost, as [`Log::accept_damage`] returns them.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Missing {

@@ -72,7 +72,8 @@ fn log_that_ends_below_its_high_watermark_is_offline_until_damage_is_accepted() 
         let log = fixture.log(config());
         let reports = Arc::new(AtomicUsize::new(0));
         let count = Arc::clone(&reports);
-        log.on_damage(move || {
+        log.on_damage(move |missing| {
+            assert_eq!(missing, Some(crate::MissingPart::End));
             count.fetch_add(1, Ordering::Relaxed);
         });
         for _ in 0..2 {
