@@ -5,7 +5,6 @@
 // On another system this library and its crates are empty, so that `main.rs` gives the only error.
 #![cfg(unix)]
 
-pub use ketcd_admin as admin;
 pub use ketcd_adoption as adoption;
 pub use ketcd_base::{net, sys, telemetry, types};
 pub use ketcd_broker as broker;
@@ -21,6 +20,7 @@ pub use ketcd_metadata as metadata;
 pub use ketcd_migration as migration;
 pub use ketcd_mirror as mirror;
 pub use ketcd_node as node;
+pub use ketcd_operations as operations;
 pub use ketcd_perf as perf;
 pub use ketcd_protocol as protocol;
 pub use ketcd_records as records;

@@ -7,7 +7,7 @@
 use std::time::{Duration, Instant};
 
 use harness::{TIMEOUT, client, pause};
-use ketcd::client::admin::topics::reassign;
+use ketcd::client::requests::topics::reassign;
 
 use crate::setup::{Plan, Subject};
 use crate::table::Table;

@@ -9,7 +9,6 @@ use std::io;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
@@ -17,6 +16,7 @@ use ketcd_log::format::file_names::META_PROPERTIES;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::mode::MetadataSource;
 use ketcd_migration::replicas::{self, Difference, brokers_with_replicas};
+use ketcd_operations::prelude::*;
 
 use super::disks::{Disks, check_creatable, is_on_same_mount};
 use super::in_etcd;

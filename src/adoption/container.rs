@@ -3,11 +3,11 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ketcd_admin::prelude::*;
 use ketcd_config::LoadOptions;
 use ketcd_log::adopt::Depth;
 use ketcd_metadata::keys::Keys;
 use ketcd_migration::replicas::brokers_with_replicas;
+use ketcd_operations::prelude::*;
 
 use super::plan::Plan;
 use super::reporter::Reporter;

@@ -4,7 +4,6 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::owner::{check_writable, owner_of, owner_of_new_files};
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{Volume, may_have_reflinks};
@@ -13,6 +12,7 @@ use ketcd_base::types::words::bytes;
 use ketcd_log::adopt::{SourceDirectory, SourceLog, is_unfinished};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::replicas::Difference;
+use ketcd_operations::prelude::*;
 
 use super::new_directory::check_unused;
 use super::source::SourceCluster;

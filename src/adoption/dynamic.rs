@@ -5,12 +5,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_admin::prelude::*;
 use ketcd_base::types::BrokerId;
 use ketcd_config::registry::BROKER_KEYS;
 use ketcd_config::{Settings, overriding_key};
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::{Difference, brokers_with_replicas};
+use ketcd_operations::prelude::*;
 
 /// Whether dynamic settings override the broker key `name` on all brokers.
 pub fn is_overridden(image: &ClusterImage, name: &str) -> bool {

@@ -20,7 +20,6 @@ use std::path::PathBuf;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_config::{self as config, Config, EtcdEndpoints};
@@ -32,6 +31,7 @@ use ketcd_metadata::keys::Keys;
 use ketcd_metadata::parts::PartLease;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
 use ketcd_node::options::etcd_servers;
+use ketcd_operations::prelude::*;
 
 use super::new_directory::NewDirectories;
 use super::part::{Joined, Part};

@@ -5,7 +5,6 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::owner::{continue_as_owner_of, create_for_owner_of};
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::sys::{DirectoryLock, Volume};
@@ -18,6 +17,7 @@ use ketcd_metadata::inspect::StoredCluster;
 use ketcd_metadata::keys::Keys;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
 use ketcd_node::stopped::lock_to_change;
+use ketcd_operations::prelude::*;
 use uuid::Uuid;
 
 use super::disks::is_on_same_mount;

@@ -3,12 +3,12 @@
 use std::io;
 use std::path::{Path, PathBuf};
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::sys::{DirectoryLock, Volume};
 use ketcd_base::types::BrokerId;
 use ketcd_log::adopt::{OldDirectory, directory_id, directory_ids_of_broker, only_used_by_kafka};
 use ketcd_metadata::backup;
+use ketcd_operations::prelude::*;
 
 use super::plan::Plan;
 use super::reporter::Reporter;

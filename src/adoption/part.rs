@@ -5,12 +5,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::{read, small_file};
 use ketcd_base::types::{BrokerId, TopicId, checksum};
 use ketcd_metadata::backup::Backup;
 use ketcd_metadata::keys::Keys;
 use ketcd_migration::replicas::{self, Difference, ReplicaLog, brokers_with_replicas};
+use ketcd_operations::prelude::*;
 use serde::Deserialize;
 use uuid::Uuid;
 

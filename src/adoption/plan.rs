@@ -3,12 +3,12 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset, TopicId, ids};
 use ketcd_log::adopt::{SourceDirectory, SourceLog};
 use ketcd_metadata::backup::Backup;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::replicas::{self, Difference, ReplicaLog, ReplicaLogs};
+use ketcd_operations::prelude::*;
 use uuid::Uuid;
 
 use super::disks::Disks;

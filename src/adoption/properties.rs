@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::sync::Arc;
 
-use ketcd_admin::{Error, Outcome};
 use ketcd_base::sys::files::read;
 use ketcd_config::problem::Severity;
 use ketcd_config::sources::placeholder::{self, Providers};
 use ketcd_config::sources::properties;
 use ketcd_config::{ConfigErrors, LoadOptions, Mode};
+use ketcd_operations::{Error, Outcome};
 
 /// Reads the keys that `is_wanted` accepts from another program's properties file, and fills in their
 /// placeholders. The placeholders of other keys are not resolved, because they may name something that only

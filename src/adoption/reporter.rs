@@ -2,8 +2,8 @@
 
 use std::fmt;
 
-use ketcd_admin::Error;
 use ketcd_config::ConfigErrors;
+use ketcd_operations::Error;
 
 /// Takes the latest state of a long step. It may skip states that follow each other quickly.
 pub type ProgressLine = Box<dyn FnMut(fmt::Arguments<'_>)>;

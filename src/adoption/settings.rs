@@ -4,7 +4,6 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_config::compare::{self, Changed, Regression};
 use ketcd_config::problem::Severity;
@@ -12,6 +11,7 @@ use ketcd_config::sources::properties;
 use ketcd_config::{self as config, ConfigErrors, Dynamic, LoadOptions, Mode, PlugIn, Problem, Settings};
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
+use ketcd_operations::prelude::*;
 
 use super::dynamic;
 use super::properties::read_properties;

@@ -7,7 +7,6 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ketcd_admin::prelude::*;
 use ketcd_base::net;
 use ketcd_base::types::{BrokerId, Clock};
 use ketcd_config::problem::{Problem, Severity};
@@ -21,6 +20,7 @@ use ketcd_migration::replicas::Difference;
 use ketcd_node::options::etcd_servers;
 use ketcd_node::security::Security;
 use ketcd_node::start_error::start_error;
+use ketcd_operations::prelude::*;
 
 use super::reporter::Reporter;
 

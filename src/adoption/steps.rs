@@ -4,13 +4,13 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::BrokerId;
 use ketcd_log::adopt::{Depth, KafkaMode, only_used_by_kafka};
 use ketcd_log::format::file_names::KRAFT_DIRECTORY;
 use ketcd_migration::mode::{self, MetadataSource};
 use ketcd_migration::zookeeper::ZooKeeperCluster;
+use ketcd_operations::prelude::*;
 
 use super::plan::Plan;
 use super::reporter::Reporter;

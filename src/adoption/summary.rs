@@ -1,9 +1,9 @@
 //! The plan as an operator sees it.
 
-use ketcd_admin::prelude::*;
 use ketcd_base::types::BrokerId;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_migration::replicas::Difference;
+use ketcd_operations::prelude::*;
 use serde::Deserialize;
 
 use super::plan::Plan;

@@ -6,13 +6,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::{StreamExt as _, TryStreamExt as _, stream};
-use ketcd_admin::prelude::*;
 use ketcd_base::net::{self, relay::Relay};
 use ketcd_base::sys::files::read;
 use ketcd_base::types::{BrokerId, random, task};
 use ketcd_config::sources::environment;
 use ketcd_config::{LoadOptions, Mode, parse_address};
 use ketcd_migration::zookeeper::{self, Refusal, SUBTREES, Znodes, ZooKeeperCluster};
+use ketcd_operations::prelude::*;
 use ketcd_security::client::{ClientSecurity, ClientSettings};
 use ketcd_security::sasl::jaas::JaasLocation;
 use ketcd_security::tls::TlsSettings;

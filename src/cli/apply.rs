@@ -3,10 +3,10 @@
 use std::collections::BTreeSet;
 use std::path::{Path, PathBuf};
 
-use ketcd_admin::topic::retention;
-use ketcd_admin::topic::usage::UsageQuery;
-use ketcd_client::admin::AdminError;
-use ketcd_client::admin::configs::Resource;
+use ketcd_client::requests::AdminError;
+use ketcd_client::requests::configs::Resource;
+use ketcd_operations::topic::retention;
+use ketcd_operations::topic::usage::UsageQuery;
 use ketcd_resources::current::{Current, Defaults};
 use ketcd_resources::files::{FileError, Files};
 use ketcd_resources::owners::{Owners, stored};

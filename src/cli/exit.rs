@@ -2,8 +2,8 @@
 
 use std::process::ExitCode;
 
-pub use ketcd_admin::error::{Error as CliError, Outcome, check};
-use ketcd_admin::{Error, ErrorKind};
+pub use ketcd_operations::error::{Error as CliError, Outcome, check};
+use ketcd_operations::{Error, ErrorKind};
 
 use super::terminal::output;
 use super::terminal::screen::Screen;

@@ -11,7 +11,7 @@
 //!
 //! The commands that talk to a broker use the plain Kafka protocol, so they work with any Kafka broker. This
 //! crate has their options and their output. The requests that they share with the web UI are in
-//! [`ketcd_admin`]. Loops over records are in [`ketcd_records`], [`ketcd_perf`] and [`ketcd_mirror`], because
+//! [`ketcd_operations`]. Loops over records are in [`ketcd_records`], [`ketcd_perf`] and [`ketcd_mirror`], because
 //! a release build does not optimise this crate. The steps of an adoption are in [`ketcd_adoption`].
 //!
 //! Begin reading at [`args`], which lists the commands. Then read [`exit`], and [`client`], which has the
@@ -72,11 +72,11 @@ use std::process::ExitCode;
 pub use args::{Cli, Command};
 use clap::{CommandFactory as _, FromArgMatches as _};
 pub use exit::{CliError, Exit, Outcome};
-use ketcd_admin::wait;
-use ketcd_admin::{Error, ErrorKind};
 use ketcd_base::telemetry::stderr;
 use ketcd_base::types::text::printable;
 use ketcd_config::sources::environment::is_service_variable;
+use ketcd_operations::wait;
+use ketcd_operations::{Error, ErrorKind};
 use ketcd_records::runtime::block_on;
 
 /// Entry point: parses the arguments of the process, runs the command, prints errors, returns the exit code.

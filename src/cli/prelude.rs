@@ -1,6 +1,6 @@
 //! What most commands use.
 
-pub use ketcd_admin::prelude::*;
+pub use ketcd_operations::prelude::*;
 pub use serde_json::json;
 
 pub use super::client::{

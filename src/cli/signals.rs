@@ -1,6 +1,6 @@
 //! The signals that stop a command.
 
-use ketcd_admin::{Error, ErrorKind, Outcome};
+use ketcd_operations::{Error, ErrorKind, Outcome};
 use tokio::signal::unix::{Signal, SignalKind, signal};
 
 /// Receives a signal from now on.

@@ -1,9 +1,9 @@
 //! `ketcd why`: the state of a partition and why it changed last, from etcd or from a broker.
 
-use ketcd_admin::why::from_broker;
-use ketcd_admin::why::no_such_partition;
 use ketcd_broker::reports::why::report;
 use ketcd_client::reports::PartitionReport;
+use ketcd_operations::why::from_broker;
+use ketcd_operations::why::no_such_partition;
 
 use super::client::bootstrap::{Bootstrap, Source, VARIABLE};
 use super::client::security::ClientSecurityArgs;

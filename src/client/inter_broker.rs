@@ -11,14 +11,14 @@ use ketcd_protocol::codec::message::FRAME_BYTES;
 use ketcd_protocol::codec::writer::Writer;
 use ketcd_protocol::error::ErrorCode;
 
-use super::admin::configs::Resource;
-use super::admin::topic_name;
 use super::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use super::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use super::messages::{
     ApiVersionsRequest, BrokerId, ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest,
 };
 use super::reports::{LINK, LinkProbe, LinkReport, ReportError};
+use super::requests::configs::Resource;
+use super::requests::topic_name;
 use super::{BrokerConn, ClientError};
 
 /// Instead of a timestamp: the log start offset (`ListOffsetsRequest.EARLIEST_TIMESTAMP`).

@@ -4,7 +4,7 @@
 //! A [`BrokerConn`] is one TCP connection with one request in flight ([`BrokerConn::call`]). A caller that
 //! manages correlation ids itself can split the connection into two halves, and pipeline raw frames through
 //! them ([`BrokerConn::into_halves`]). This crate does not find the leaders or coordinators of a cluster: the
-//! crate `ketcd_admin` does that.
+//! crate `ketcd_operations` does that.
 //!
 //! The size of a response is checked before the response is read. The crate `kafka_protocol` then decodes it
 //! without the validation that a broker applies to requests ([`ketcd_protocol::guard`]), because the user has
@@ -12,7 +12,7 @@
 //!
 //! | module | subject |
 //! |---|---|
-//! | [`admin`] | requests for topics, configurations, users, ACLs and quotas, with plain types |
+//! | [`requests`] | requests for topics, configurations, users, ACLs and quotas, with plain types |
 //! | [`inter_broker`] | requests between brokers, with plain types |
 //! | [`replica_fetch`] | a follower's pipelined Fetch requests |
 //! | [`reports`] | what ketcd reports through DescribeConfigs |
@@ -27,13 +27,13 @@
 #![cfg_attr(not(test), warn(unused_crate_dependencies))]
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
 
-pub mod admin;
 mod error;
 mod halves;
 pub mod inter_broker;
 mod login;
 pub mod replica_fetch;
 pub mod reports;
+pub mod requests;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;

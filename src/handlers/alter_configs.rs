@@ -4,7 +4,7 @@
 //!
 //! - Operations: 0 set, 1 delete, 2 append, 3 subtract (the last two on lists).
 //! - Resources: 2 topic, 4 broker (empty name: all brokers), 8 this broker's loggers, 32 group; 98, only in
-//!   ketcd: the mark of a mirror ([`ketcd_client::admin::mirrors`]).
+//!   ketcd: the mark of a mirror ([`ketcd_client::requests::mirrors`]).
 
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -16,7 +16,7 @@ use ketcd_base::types::TopicName;
 use ketcd_broker::admin::configs::ConfigChange;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
-use ketcd_client::admin::mirrors::{CHANGES_KEY, RESOURCE_MIRROR};
+use ketcd_client::requests::mirrors::{CHANGES_KEY, RESOURCE_MIRROR};
 use ketcd_config::{AlterOp, Change};
 
 use super::broker_loggers;

@@ -17,7 +17,7 @@ use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd_broker::admin::topics::{CreationMode, TopicSpec};
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
-use ketcd_client::admin::mirrors::MARK_SETTING;
+use ketcd_client::requests::mirrors::MARK_SETTING;
 use ketcd_metadata::Metadata;
 use ketcd_protocol::error::ErrorCode;
 

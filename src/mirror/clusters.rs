@@ -3,13 +3,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ketcd_admin::client::incomplete::Gaps;
-use ketcd_admin::client::{CLIENT_ID, address_of};
-use ketcd_admin::prelude::*;
 use ketcd_base::types::TopicId;
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop, StopCause};
-use ketcd_client::admin::mirrors::{self, MarkChanges};
+use ketcd_client::requests::mirrors::{self, MarkChanges};
 use ketcd_metadata::features::MIRROR_VERSION;
+use ketcd_operations::client::incomplete::Gaps;
+use ketcd_operations::client::{CLIENT_ID, address_of};
+use ketcd_operations::prelude::*;
 
 /// Topics in which Kafka keeps its own state, but which it does not mark as internal.
 const UNMARKED_INTERNAL_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];

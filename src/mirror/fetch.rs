@@ -3,8 +3,8 @@
 use std::collections::HashMap;
 use std::time::Duration;
 
-use ketcd_admin::prelude::*;
 use ketcd_client::{BrokerConn, ClientError};
+use ketcd_operations::prelude::*;
 use uuid::Uuid;
 
 /// The last version of Fetch that names topics. Later versions have their ids.

@@ -5,10 +5,10 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::group::committed::{Commit, Offsets, commit_as, commits, first_code};
-use ketcd_admin::group::list::{ListedGroup, list};
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::group::committed::{Commit, Offsets, commit_as, commits, first_code};
+use ketcd_operations::group::list::{ListedGroup, list};
+use ketcd_operations::prelude::*;
 
 use crate::clusters::{Clusters, at_source};
 use crate::selection::Selection;

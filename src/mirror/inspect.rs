@@ -1,9 +1,9 @@
 //! Asks both clusters for what [`crate::verdict`] needs to know about partitions of mirrors.
 
-use ketcd_admin::client::no_leader;
-use ketcd_admin::client::offsets::{ByPartition, END, Isolation, START};
-use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::{Stop, StopCause};
+use ketcd_operations::client::no_leader;
+use ketcd_operations::client::offsets::{ByPartition, END, Isolation, START};
+use ketcd_operations::prelude::*;
 
 use crate::clusters::{Clusters, Mirror, Original, SourceTopics, at_source};
 use crate::fetch::Place;

@@ -6,8 +6,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::BatchHeader;
 
 use crate::batches::{first_header, mirrored};

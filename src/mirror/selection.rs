@@ -1,6 +1,6 @@
 //! The patterns with which a user chooses topics or groups.
 
-use ketcd_admin::{Error, Outcome};
+use ketcd_operations::{Error, Outcome};
 use regex::RegexSet;
 
 /// The names that match one of some regular expressions, and none of some others. An expression must match

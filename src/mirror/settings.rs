@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_admin::prelude::*;
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_config::registry::TOPIC_KEYS;
 use ketcd_config::{ConfigSource, value};
+use ketcd_operations::prelude::*;
 
 use crate::clusters::{Clusters, at_source};
 

@@ -5,10 +5,10 @@
 use std::ops::Range;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Millis;
 use ketcd_base::types::mirror::Stop;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::prelude::*;
 
 use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, loss, never_mirrored};
 use crate::inspect::{Inspection, extents, inspect};

@@ -1,9 +1,9 @@
 //! Explains why a broker does not start. `ketcd adopt --check` gives the same explanations in advance.
 
-use ketcd_admin::{Error, ErrorKind};
 use ketcd_embedded_etcd::StartError;
 use ketcd_log::OpenError;
 use ketcd_metadata::MetadataError;
+use ketcd_operations::{Error, ErrorKind};
 use ketcd_server::ServerError;
 
 /// Exit code and help for a start that failed.

@@ -3,10 +3,10 @@
 use std::io;
 use std::path::Path;
 
-use ketcd_admin::{Error, Outcome};
 use ketcd_base::sys::DirectoryLock;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_metadata::backup::{Backup, changes};
+use ketcd_operations::{Error, Outcome};
 
 /// Locks a log directory for a command that changes it. Root continues as the user that owns the directory.
 pub fn lock_to_change(directory: &Path) -> Outcome<DirectoryLock> {

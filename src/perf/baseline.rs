@@ -5,10 +5,10 @@ use std::net::{TcpListener, TcpStream};
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::CLIENT_ID;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
 use ketcd_client::BrokerConn;
+use ketcd_operations::client::CLIENT_ID;
+use ketcd_operations::prelude::*;
 use ketcd_security::client::ClientSecurity;
 
 use super::latencies::{Latencies, LatencySummary};

@@ -1,8 +1,8 @@
 //! The batch that a run sends repeatedly.
 
 use bytes::Bytes;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::compression::Codec;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 

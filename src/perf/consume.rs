@@ -1,7 +1,7 @@
 //! Fetches from a partition repeatedly.
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 
 use super::reader::PartitionReader;
 use super::run::Run;

@@ -1,7 +1,7 @@
 //! Measures when the records of a producer arrive at a consumer.
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 
 use super::pace::Schedule;
 use super::reader::PartitionReader;

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use hdrhistogram::Histogram;
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 
 /// The longest latency that is recorded, in nanoseconds: one minute. Longer ones count as one minute.
 const LATENCY_NS_MAX: u64 = 60_000_000_000;

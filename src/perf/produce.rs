@@ -6,10 +6,10 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join};
-use ketcd_admin::client::records::{Acks, produce_request, version_max};
-use ketcd_admin::client::{CLIENT_ID, leader};
-use ketcd_admin::prelude::*;
 use ketcd_client::{Decodable as _, HeaderVersion as _, RequestWriter, ResponseReader, encode_frame};
+use ketcd_operations::client::records::{Acks, produce_request, version_max};
+use ketcd_operations::client::{CLIENT_ID, leader};
+use ketcd_operations::prelude::*;
 use tokio::sync::{Semaphore, SemaphorePermit};
 
 use super::batch::Batch;

@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ketcd_admin::client::leader;
-use ketcd_admin::client::offsets::START;
-use ketcd_admin::client::records::{fetch_request, version_max};
-use ketcd_admin::prelude::*;
 use ketcd_client::BrokerConn;
 use ketcd_client::inter_broker::{offsets_of_topic, offsets_request};
+use ketcd_operations::client::leader;
+use ketcd_operations::client::offsets::START;
+use ketcd_operations::client::records::{fetch_request, version_max};
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::{BatchError, split};
 
 /// How long a broker may wait for a record.

@@ -6,9 +6,9 @@ use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, try_join_all};
-use ketcd_admin::prelude::*;
 use ketcd_base::telemetry::process::{self, Usage};
 use ketcd_base::types::Clock;
+use ketcd_operations::prelude::*;
 
 use super::latencies::{Latencies, LatencySummary};
 

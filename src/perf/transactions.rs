@@ -4,12 +4,12 @@ use std::collections::BTreeMap;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, join_all};
-use ketcd_admin::client::by_leader;
-use ketcd_admin::client::coordinators::Kind;
-use ketcd_admin::client::records::{Acks, produce_request, producer_id_request, version_max};
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
 use ketcd_client::BrokerConn;
+use ketcd_operations::client::by_leader;
+use ketcd_operations::client::coordinators::Kind;
+use ketcd_operations::client::records::{Acks, produce_request, producer_id_request, version_max};
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 

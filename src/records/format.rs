@@ -4,8 +4,8 @@ use std::io::{self, Write};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::text::printable_bytes;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::{Content, Decoded, Decoder, Framed, Role, SchemaError};
 
 use super::transactions::TransactionState;

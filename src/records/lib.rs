@@ -32,7 +32,7 @@ pub mod search;
 pub mod segments;
 pub mod transactions;
 
-use ketcd_admin::{Error, ErrorKind};
+use ketcd_operations::{Error, ErrorKind};
 use ketcd_schemas::{Cause, SchemaError};
 
 fn registry_error(error: &SchemaError) -> Error {

@@ -3,8 +3,8 @@
 use std::fmt::Display;
 use std::io::{self, BufWriter, Write};
 
-use ketcd_admin::Outcome;
 use ketcd_base::types::text::{printable, printable_json};
+use ketcd_operations::Outcome;
 use serde::Serialize;
 
 /// A buffered stdout. Flush it before the command ends.

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::io::Write as _;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::records::FETCH_BYTES_MAX;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::records::FETCH_BYTES_MAX;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::Decoder;
 
 use super::format::{Pattern, RecordView};

@@ -4,11 +4,11 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ketcd_admin::client::by_leader;
-use ketcd_admin::client::offsets::Isolation;
-use ketcd_admin::client::records::{fetch_request, records, timestamp, timestamp_type, version_max};
-use ketcd_admin::client::start::Position;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::by_leader;
+use ketcd_operations::client::offsets::Isolation;
+use ketcd_operations::client::records::{fetch_request, records, timestamp, timestamp_type, version_max};
+use ketcd_operations::client::start::Position;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::{BatchError, BatchHeader, split};
 use ketcd_protocol::records::walk;
 use tokio::time::Instant;

@@ -1,7 +1,7 @@
 //! The async runtime of a command. Its loop runs for every request, so it is compiled in this crate.
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::{Error, ErrorKind, Outcome};
+use ketcd_operations::{Error, ErrorKind, Outcome};
 
 /// Runs a command on this thread.
 pub fn block_on(command: LocalBoxFuture<'_, Outcome>) -> Outcome {

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use bytes::Bytes;
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::marker::EndMarker;
 

@@ -6,8 +6,8 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_client::BrokerConn;
-use ketcd_client::admin::replicas::Candidate;
-use ketcd_client::admin::{AdminError, acls, configs, quotas, replicas, topics, users};
+use ketcd_client::requests::replicas::Candidate;
+use ketcd_client::requests::{AdminError, acls, configs, quotas, replicas, topics, users};
 use ketcd_protocol::error::ErrorCode;
 
 use super::current::Current;

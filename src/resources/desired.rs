@@ -3,9 +3,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::quota::{Quota, QuotaEntity, QuotaName};
-use ketcd_client::admin::configs::Resource;
-use ketcd_client::admin::mirrors::MARK_SETTING;
-use ketcd_client::admin::quotas::Quotas;
+use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::mirrors::MARK_SETTING;
+use ketcd_client::requests::quotas::Quotas;
 use ketcd_config::key::Update;
 use ketcd_config::registry::{BROKER_KEYS, TOPIC_KEYS};
 use ketcd_config::value;

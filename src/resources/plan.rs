@@ -9,7 +9,7 @@ use std::fmt;
 
 use ketcd_base::types::TopicId;
 use ketcd_base::types::quota::QuotaEntity;
-use ketcd_client::admin::configs::Resource;
+use ketcd_client::requests::configs::Resource;
 use ketcd_config::compare::RETENTION_KEYS;
 use ketcd_config::registry;
 use ketcd_config::value::is_true;

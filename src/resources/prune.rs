@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_client::admin::configs::Resource;
+use ketcd_client::requests::configs::Resource;
 
 use super::current::Current;
 use super::owners::{Owners, PruneDecision, identities, listings};

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::quota::{QuotaEntity, QuotaName};
-use ketcd_client::admin::replicas::{MIN_IN_SYNC, min_isr_warning};
+use ketcd_client::requests::replicas::{MIN_IN_SYNC, min_isr_warning};
 use ketcd_security::Principal;
 
 use super::current::{Current, CurrentTopic};

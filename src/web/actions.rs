@@ -7,10 +7,10 @@ use std::sync::Arc;
 
 use axum::routing::post;
 use axum::{Json, Router};
-use ketcd_admin::group::seek::{self, Move};
-use ketcd_admin::prelude::*;
-use ketcd_admin::topic;
-use ketcd_client::admin::topics;
+use ketcd_client::requests::topics;
+use ketcd_operations::group::seek::{self, Move};
+use ketcd_operations::prelude::*;
+use ketcd_operations::topic;
 use ketcd_records::produce::single::Record;
 use ketcd_security::authorizer::{Operation, ResourceType};
 use serde::Deserialize;

@@ -5,14 +5,14 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::MayDescribe;
-use ketcd_admin::client::incomplete::Gaps;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::task;
 use ketcd_broker::Broker;
 use ketcd_broker::auth::permissions::Permissions;
 use ketcd_client::WEB_UI_CLIENT_ID;
 use ketcd_handlers::dispatch::in_process::{self, InProcess};
+use ketcd_operations::client::MayDescribe;
+use ketcd_operations::client::incomplete::Gaps;
+use ketcd_operations::prelude::*;
 use ketcd_security::authorizer::{Operation, ResourceType};
 use parking_lot::Mutex;
 use tokio::runtime::Handle;

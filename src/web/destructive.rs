@@ -6,12 +6,12 @@ use std::sync::Arc;
 
 use axum::routing::post;
 use axum::{Json, Router};
-use ketcd_admin::prelude::*;
-use ketcd_admin::{group, topic};
 use ketcd_base::info;
 use ketcd_base::types::text::shortened;
-use ketcd_client::admin::configs::Resource;
-use ketcd_client::admin::topics;
+use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::topics;
+use ketcd_operations::prelude::*;
+use ketcd_operations::{group, topic};
 use ketcd_security::authorizer::{CLUSTER, Operation, ResourceType};
 use serde::Deserialize;
 use serde_json::json;

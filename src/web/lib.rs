@@ -1,6 +1,6 @@
 //! The web UI, which a broker serves on its admin port.
 //!
-//! [`router`] returns the routes of the UI. They get their answers from [`ketcd_admin`], as the commands do,
+//! [`router`] returns the routes of the UI. They get their answers from [`ketcd_operations`], as the commands do,
 //! so they return the same JSON that the commands print. An error becomes an [`HttpFailure`], with an HTTP
 //! status for each kind of error.
 //!
@@ -38,9 +38,9 @@ use axum::middleware::{self, Next};
 use axum::response::{IntoResponse, Response};
 use axum::{Json, Router};
 use clusters::Clusters;
-use ketcd_admin::prelude::*;
 use ketcd_broker::Broker;
 use ketcd_config::BrokerConfig;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::{Decoder, RegistrySettings};
 use parking_lot::Mutex;
 use sessions::Sessions;

@@ -4,10 +4,10 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use ketcd_admin::client::no_such_partition;
-use ketcd_admin::client::offsets::{END, START};
-use ketcd_admin::client::start::{Position, Start};
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::no_such_partition;
+use ketcd_operations::client::offsets::{END, START};
+use ketcd_operations::client::start::{Position, Start};
+use ketcd_operations::prelude::*;
 use ketcd_records::search::filter::{Filter, Part};
 use ketcd_records::search::page::{Direction, Page};
 use ketcd_records::search::{BYTES_MAX, Finder, RECORDS_MAX};

@@ -6,7 +6,6 @@ mod shared_files;
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::owner::continue_as_owner_of;
 use ketcd_base::sys::files::{private, read};
@@ -17,6 +16,7 @@ use ketcd_log::invalidate_segment_lists;
 use ketcd_metadata::backup::Backup;
 use ketcd_migration::kraft::export::{Directories, Release, export};
 use ketcd_migration::replicas::{Difference, brokers_with_replicas};
+use ketcd_operations::prelude::*;
 
 use self::shared_files::SharedFiles;
 use super::reporter::Reporter;

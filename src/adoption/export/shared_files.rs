@@ -9,10 +9,10 @@ use std::io;
 use std::path::Path;
 use std::sync::Arc;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_log::adopt::{ADOPTED_FILE, SourceDirectory};
+use ketcd_operations::prelude::*;
 
 use crate::reporter::Reporter;
 

@@ -5,12 +5,12 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::types::{BrokerId, TopicId};
 use ketcd_log::adopt::{SourceDirectory, SourceError, SourceLog};
 use ketcd_log::format::file_names::PARTITION_METADATA;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_migration::kraft::KafkaMetadata;
+use ketcd_operations::prelude::*;
 
 use super::{logs_in, refused};
 

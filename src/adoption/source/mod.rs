@@ -5,7 +5,6 @@ pub mod mismatches;
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::{Path, PathBuf};
 
-use ketcd_admin::prelude::*;
 use ketcd_base::sys::files::read;
 use ketcd_base::types::{BrokerId, Clock, TopicId, ids};
 use ketcd_config::registry::BROKER_KEYS;
@@ -22,6 +21,7 @@ use ketcd_migration::kraft::{KafkaMetadata, import, log as metadata_log};
 use ketcd_migration::replicas::Difference;
 use ketcd_migration::zookeeper::{ZooKeeperCluster, derived_topic_id};
 use ketcd_node::stopped::read_backup;
+use ketcd_operations::prelude::*;
 use ketcd_records::segments::verify::batches_up_to;
 use serde::Deserialize;
 

@@ -4,8 +4,8 @@ use std::ffi::OsStr;
 
 use clap::builder::{StringValueParser, TypedValueParser};
 use clap::parser::ValueSource;
-use ketcd_admin::{Error, Outcome};
 use ketcd_client::with_port;
+use ketcd_operations::{Error, Outcome};
 
 use super::settings::Settings;
 
@@ -105,7 +105,7 @@ fn check_address(address: &str) -> Outcome {
 
 #[cfg(test)]
 mod tests {
-    use ketcd_admin::ErrorKind;
+    use ketcd_operations::ErrorKind;
 
     use super::*;
 

@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ketcd_admin::{Error, Outcome};
 use ketcd_base::sys;
 use ketcd_config::value::is_true;
 use ketcd_config::{LoadOptions, Mode};
+use ketcd_operations::{Error, Outcome};
 use ketcd_security::client::BearerSettings;
 use ketcd_security::http::HttpClient;
 use ketcd_security::oauth::token_client::TokenClient;

@@ -8,8 +8,8 @@ mod settings;
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ketcd_admin::client::*;
-use ketcd_admin::{Error, ErrorKind, Outcome};
+use ketcd_operations::client::*;
+use ketcd_operations::{Error, ErrorKind, Outcome};
 use ketcd_perf::reader;
 
 use self::bootstrap::{Bootstrap, BootstrapParser, Source, VARIABLE};

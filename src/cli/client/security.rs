@@ -3,8 +3,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::{Arc, OnceLock};
 
-use ketcd_admin::client::offsets::Isolation;
 use ketcd_base::sys;
+use ketcd_operations::client::offsets::Isolation;
 use ketcd_security::client::{BearerSettings, ClientSecurity, ClientSettings};
 use ketcd_security::sasl::listener::SecurityProtocol;
 use ketcd_security::tls::{Pem, TlsSettings};

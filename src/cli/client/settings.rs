@@ -5,11 +5,11 @@ use std::path::Path;
 use std::sync::Arc;
 
 use java_properties::PropertiesIter;
-use ketcd_admin::{Error, Outcome};
 use ketcd_base::sys;
 use ketcd_config::registry::misspelt;
 use ketcd_config::sources::placeholder::{self, Providers};
 use ketcd_config::{LoadOptions, Mode};
+use ketcd_operations::{Error, Outcome};
 
 use crate::terminal::output::message;
 

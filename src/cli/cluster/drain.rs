@@ -3,13 +3,13 @@
 
 use std::time::Duration;
 
-use ketcd_admin::topic::deleted::{deleted, logs_to_undelete};
 use ketcd_base::types;
 use ketcd_broker::admin::leaving::{DRAINING, LEAVING};
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::{DRAIN_PREVIEW, RebalancePreview};
+use ketcd_client::requests::configs::Resource;
 use ketcd_config::ConfigSource;
 use ketcd_config::value::is_true;
+use ketcd_operations::topic::deleted::{deleted, logs_to_undelete};
 
 use super::preview;
 use crate::prelude::*;

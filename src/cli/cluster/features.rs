@@ -1,6 +1,6 @@
 //! `ketcd cluster features`: shows and changes the feature levels of the cluster, e.g. after an upgrade.
 
-use ketcd_admin::client::CLIENT_ID;
+use ketcd_operations::client::CLIENT_ID;
 
 use crate::prelude::*;
 

@@ -10,7 +10,7 @@ mod rebalance;
 pub mod traffic;
 mod unregister;
 
-use ketcd_admin::cluster::{Report, state};
+use ketcd_operations::cluster::{Report, state};
 
 use crate::prelude::*;
 
@@ -131,14 +131,14 @@ fn brokers_table(report: &Report, format: Format) -> Screen {
 mod tests {
     use std::collections::{BTreeMap, BTreeSet};
 
-    use ketcd_admin::cluster::report;
-    use ketcd_admin::cluster::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
-    use ketcd_admin::topic::in_sync::InSyncNeeds;
     use ketcd_client::StrBytes;
     use ketcd_client::messages::metadata_response::{
         MetadataResponseBroker, MetadataResponsePartition, MetadataResponseTopic,
     };
     use ketcd_client::messages::{BrokerId, MetadataResponse, TopicName};
+    use ketcd_operations::cluster::report;
+    use ketcd_operations::cluster::snapshot::{BrokerProblem, ClusterSnapshot, Disk};
+    use ketcd_operations::topic::in_sync::InSyncNeeds;
 
     use super::*;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ketcd_broker::controller::balance::REBALANCE;
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::{PlannedDisk, REBALANCE_PREVIEW, RebalancePreview};
+use ketcd_client::requests::configs::Resource;
 
 use super::preview;
 use crate::prelude::*;

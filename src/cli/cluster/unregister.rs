@@ -1,6 +1,6 @@
 //! `ketcd cluster unregister`: removes a broker that will not come back from the metadata.
 
-use ketcd_admin::topic::deleted::{deleted, logs_to_undelete};
+use ketcd_operations::topic::deleted::{deleted, logs_to_undelete};
 
 use super::drain::replicas_on;
 use crate::prelude::*;

@@ -12,8 +12,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
 use ketcd_client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_config::ConfigSource;
 use ketcd_config::compare::{OFFSETS_RETENTION, RETENTION_KEYS, keeps_less, key_for_all_topics};
 

@@ -1,7 +1,7 @@
 //! `ketcd config describe|set|unset`: the configuration of a running cluster.
 
 use clap::Args;
-use ketcd_client::admin::configs::{ConfigValue, Resource};
+use ketcd_client::requests::configs::{ConfigValue, Resource};
 
 use super::loggers;
 use crate::prelude::*;

@@ -1,6 +1,6 @@
 //! `ketcd config describe|set|unset --loggers`: the log levels of running brokers.
 
-use ketcd_admin::cluster::loggers::{self, Brokers};
+use ketcd_operations::cluster::loggers::{self, Brokers};
 
 use crate::prelude::*;
 

@@ -7,8 +7,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::join_all;
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::messages::metadata_response::MetadataResponseBroker;
+use ketcd_client::requests::configs::Resource;
 use ketcd_client::{BrokerConn, ClientError};
 use tokio::time::Instant;
 

@@ -3,11 +3,11 @@
 //! Only a temporary topic gets test records. In a user's topic they would reach consumers that cannot decode
 //! them, so there the steps check only what a write and a read need.
 
-use ketcd_admin::client::offsets::END;
-use ketcd_admin::topic::in_sync::InSyncNeeds;
 use ketcd_base::types::{Clock, random};
-use ketcd_client::admin::topics::{self, new_topic};
+use ketcd_client::requests::topics::{self, new_topic};
 use ketcd_config::REPLICATION_FACTOR;
+use ketcd_operations::client::offsets::END;
+use ketcd_operations::topic::in_sync::InSyncNeeds;
 use ketcd_protocol::records::compression::Codec;
 use ketcd_security::authorizer::Operation;
 

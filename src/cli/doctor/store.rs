@@ -3,12 +3,12 @@
 use std::collections::BTreeSet;
 use std::path::PathBuf;
 
-use ketcd_admin::topic::deleted;
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_base::types::random;
-use ketcd_client::admin::configs::{Resource, describe_one};
+use ketcd_client::requests::configs::{Resource, describe_one};
 use ketcd_config::problem::Severity;
 use ketcd_config::{self as config, ConfigErrors, Mode, StoreConfig};
+use ketcd_operations::topic::deleted;
 use ketcd_tier::connect::lifecycle::Lifecycle;
 use ketcd_tier::connect::{Checksums, connect};
 use ketcd_tier::{Bucket as _, Marker, PART_BYTES, Store, TierError};

@@ -1,10 +1,10 @@
 //! `ketcd group delete`: DeleteGroups, or OffsetDelete of some topics.
 
-use ketcd_admin::client::coordinators::Kind;
-use ketcd_admin::group::committed::Offsets;
-use ketcd_admin::group::delete::delete;
-use ketcd_admin::group::members::describe_existing;
-use ketcd_admin::group::{group_id, share};
+use ketcd_operations::client::coordinators::Kind;
+use ketcd_operations::group::committed::Offsets;
+use ketcd_operations::group::delete::delete;
+use ketcd_operations::group::members::describe_existing;
+use ketcd_operations::group::{group_id, share};
 
 use crate::prelude::*;
 

@@ -1,7 +1,7 @@
 //! `ketcd group describe`: groups of all types in one view.
 
-use ketcd_admin::group::assignment;
-use ketcd_admin::group::members::{Group, describe_existing};
+use ketcd_operations::group::assignment;
+use ketcd_operations::group::members::{Group, describe_existing};
 
 use crate::prelude::*;
 
@@ -65,7 +65,7 @@ fn page(group: &Group, format: Format) -> Screen {
 
 #[cfg(test)]
 mod tests {
-    use ketcd_admin::group::members::{Member, Partitions};
+    use ketcd_operations::group::members::{Member, Partitions};
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_admin::group::lag::PartitionLag;
-use ketcd_admin::group::lag::{GroupLag, lags};
+use ketcd_operations::group::lag::PartitionLag;
+use ketcd_operations::group::lag::{GroupLag, lags};
 
 use crate::prelude::*;
 
@@ -107,10 +107,10 @@ fn transaction_lines(groups: &[GroupLag]) -> BTreeSet<String> {
 
 #[cfg(test)]
 mod tests {
-    use ketcd_admin::group::committed::Offsets;
-    use ketcd_admin::group::lag::{Ends, lag_of};
-    use ketcd_admin::group::members::{Group, Member};
-    use ketcd_admin::group::share::Lags;
+    use ketcd_operations::group::committed::Offsets;
+    use ketcd_operations::group::lag::{Ends, lag_of};
+    use ketcd_operations::group::members::{Group, Member};
+    use ketcd_operations::group::share::Lags;
 
     use super::*;
 

@@ -8,7 +8,7 @@ pub mod list;
 pub mod plan;
 pub mod seek;
 
-use ketcd_admin::group::{assignment, committed, group_id, members, share};
+use ketcd_operations::group::{assignment, committed, group_id, members, share};
 
 use crate::prelude::*;
 

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_admin::client::start::{self, Start};
-use ketcd_admin::group::seek::{Move, moves_to};
 use ketcd_base::types::Millis;
+use ketcd_operations::client::start::{self, Start};
+use ketcd_operations::group::seek::{Move, moves_to};
 
 use crate::prelude::*;
 

@@ -1,8 +1,8 @@
 //! `ketcd group seek`: commits other offsets for a group without members.
 
-use ketcd_admin::group::committed::Offsets;
-use ketcd_admin::group::members::describe;
-use ketcd_admin::group::seek::apply;
+use ketcd_operations::group::committed::Offsets;
+use ketcd_operations::group::members::describe;
+use ketcd_operations::group::seek::apply;
 
 use super::plan::{Move, SeekTarget};
 use crate::prelude::*;

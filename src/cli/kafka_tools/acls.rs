@@ -2,8 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_admin::acl::word;
-use ketcd_client::admin::acls::{self, Filter};
+use ketcd_client::requests::acls::{self, Filter};
+use ketcd_operations::acl::word;
 use ketcd_security::authorizer::{
     ANY, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };

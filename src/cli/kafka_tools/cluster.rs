@@ -3,9 +3,9 @@
 
 use std::time::Duration;
 
-use ketcd_admin::client::address_of;
 use ketcd_base::types::text::printable;
 use ketcd_client::BrokerConn;
+use ketcd_operations::client::address_of;
 use ketcd_protocol::apis;
 
 use super::connection::{API_TIMEOUT, ServerArgs};

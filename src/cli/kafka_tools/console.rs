@@ -4,9 +4,9 @@ use std::io::IsTerminal as _;
 use std::time::Duration;
 
 use clap::builder::NonEmptyStringValueParser;
-use ketcd_admin::client::records::Acks;
-use ketcd_admin::client::{by_leader, no_leader};
 use ketcd_config::value::is_true;
+use ketcd_operations::client::records::Acks;
+use ketcd_operations::client::{by_leader, no_leader};
 use ketcd_protocol::records::compression::Codec;
 use ketcd_records::format::Pattern;
 use ketcd_records::produce::input::LineFormat;

@@ -1,8 +1,8 @@
 //! `kafka-consumer-groups`.
 
-use ketcd_admin::group::lag::{GroupLag, PartitionLag, lags};
-use ketcd_admin::group::list::list;
-use ketcd_admin::group::members::describe;
+use ketcd_operations::group::lag::{GroupLag, PartitionLag, lags};
+use ketcd_operations::group::list::list;
+use ketcd_operations::group::members::describe;
 
 use super::connection::ServerArgs;
 use crate::prelude::*;

@@ -1,11 +1,11 @@
 //! The output of `kafka-topics --describe`.
 
-use ketcd_admin::client::broker_ids;
-use ketcd_admin::topic::eligible::eligible_replicas;
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_base::types::text::printable;
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_config::ConfigSource;
+use ketcd_operations::client::broker_ids;
+use ketcd_operations::topic::eligible::eligible_replicas;
 
 use crate::prelude::*;
 

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ketcd_client::admin::{AdminError, topics};
+use ketcd_client::requests::{AdminError, topics};
 use regex::Regex;
 
 use super::connection::ServerArgs;

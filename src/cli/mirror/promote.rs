@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use ketcd_admin::txn::open::OpenTransaction;
 use ketcd_mirror::promote::{PromoteOptions, forced, promote};
 use ketcd_mirror::status::{MirrorStatus, PartitionStatus, Status};
+use ketcd_operations::txn::open::OpenTransaction;
 
 use super::{GroupArgs, SourceArgs, print_warning, status};
 use crate::prelude::*;

@@ -1,6 +1,6 @@
 //! `ketcd perf consume`: fetches without decoding records.
 
-use ketcd_admin::client::offsets::{END, START};
+use ketcd_operations::client::offsets::{END, START};
 use ketcd_perf::consume::drive;
 use ketcd_perf::reader::PartitionReader;
 use ketcd_perf::run::Run;

@@ -1,8 +1,8 @@
 //! `ketcd perf e2e`: sends records at a steady rate and measures the time until each is acknowledged and
 //! until a consumer receives it.
 
-use ketcd_admin::client::offsets::END;
-use ketcd_admin::client::records::Acks;
+use ketcd_operations::client::offsets::END;
+use ketcd_operations::client::records::Acks;
 use ketcd_perf::baseline;
 use ketcd_perf::batch::Batch;
 use ketcd_perf::e2e::{IN_FLIGHT_MAX, receive};

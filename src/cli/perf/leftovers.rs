@@ -6,10 +6,10 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_admin::client::offsets::END;
-use ketcd_admin::topic::trim;
-use ketcd_client::admin::configs::{ConfigValue, Resource};
+use ketcd_client::requests::configs::{ConfigValue, Resource};
 use ketcd_config::ConfigSource;
+use ketcd_operations::client::offsets::END;
+use ketcd_operations::topic::trim;
 use ketcd_perf::run::Totals;
 
 use super::setup::{self, DEFAULT_TOPIC, RunArgs};

@@ -1,7 +1,7 @@
 //! `ketcd perf produce`: sends the same batch repeatedly on several connections.
 
 use clap::builder::ArgPredicate;
-use ketcd_admin::client::records::Acks;
+use ketcd_operations::client::records::Acks;
 use ketcd_perf::baseline;
 use ketcd_perf::batch::Batch;
 use ketcd_perf::pace::Schedule;

@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ketcd_admin::client::offsets::END;
-use ketcd_client::admin::topics::{self, new_topic};
+use ketcd_client::requests::topics::{self, new_topic};
+use ketcd_operations::client::offsets::END;
 
 use crate::prelude::*;
 

@@ -1,8 +1,8 @@
 //! `ketcd acl`: ACLs, over Kafka's protocol.
 
-use ketcd_admin::acl::word;
-use ketcd_admin::acl::{AclRow, rows};
-use ketcd_client::admin::acls::{self, Filter};
+use ketcd_client::requests::acls::{self, Filter};
+use ketcd_operations::acl::word;
+use ketcd_operations::acl::{AclRow, rows};
 use ketcd_security::Principal;
 use ketcd_security::authorizer::{
     ANY, Acl, AclEntry, CLUSTER, Operation, PatternType, Permission, ResourcePattern, ResourceType,

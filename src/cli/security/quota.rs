@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use ketcd_base::types::quota::QuotaEntity;
-use ketcd_client::admin::quotas;
+use ketcd_client::requests::quotas;
 
 use crate::prelude::*;
 

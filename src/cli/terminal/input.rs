@@ -3,9 +3,9 @@
 use std::io::{BufRead as _, IsTerminal as _, Read as _};
 
 use clap::builder::{PossibleValue, PossibleValuesParser, TypedValueParser};
-use ketcd_admin::client::records::Acks;
-use ketcd_admin::{Error, Outcome};
 use ketcd_base::sys;
+use ketcd_operations::client::records::Acks;
+use ketcd_operations::{Error, Outcome};
 use ketcd_protocol::records::compression::Codec;
 
 /// Reads `KEY=VALUE`, for clap.

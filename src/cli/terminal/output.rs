@@ -7,11 +7,11 @@ use std::io::{self, BufWriter, IsTerminal as _, Write};
 use std::ops::Range;
 use std::time::Duration;
 
-use ketcd_admin::Outcome;
 use ketcd_base::telemetry::stderr;
 use ketcd_base::types::Clock;
 use ketcd_base::types::text::{printable, printable_json};
 use ketcd_base::types::words::{bytes, count, list, seconds};
+use ketcd_operations::Outcome;
 use ketcd_records::output::{Stdout, json_line, text_line};
 use serde::Serialize;
 use serde_json::Value;

@@ -1,7 +1,7 @@
 //! `ketcd topic alter`: CreatePartitions and IncrementalAlterConfigs.
 
-use ketcd_client::admin::configs::Resource;
-use ketcd_client::admin::topics;
+use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::topics;
 
 use super::losses::LossArgs;
 use crate::prelude::*;

@@ -1,10 +1,10 @@
 //! `ketcd topic create`: CreateTopics.
 
 use ketcd_base::types::ids::encode_uuid;
-use ketcd_client::admin::replicas::{MIN_IN_SYNC, min_isr_warning};
-use ketcd_client::admin::topics::{self, new_topic};
 use ketcd_client::messages::create_topics_request::CreatableTopic;
 use ketcd_client::messages::create_topics_response::CreatableTopicResult;
+use ketcd_client::requests::replicas::{MIN_IN_SYNC, min_isr_warning};
+use ketcd_client::requests::topics::{self, new_topic};
 
 use crate::prelude::*;
 

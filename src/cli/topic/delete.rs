@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_admin::topic::usage::UsageQuery;
 use ketcd_base::types::TopicId;
 use ketcd_base::types::ids::encode_uuid;
-use ketcd_client::admin::topics::{self, DELETES_BY_ID};
+use ketcd_client::requests::topics::{self, DELETES_BY_ID};
+use ketcd_operations::topic::usage::UsageQuery;
 
 use super::{strays, undelete};
 use crate::prelude::*;

@@ -1,7 +1,7 @@
 //! `ketcd topic describe`: shows partitions, offsets and configuration.
 
-use ketcd_admin::topic::describe::{Topic, describe};
-use ketcd_admin::topic::in_sync::is_under_replicated;
+use ketcd_operations::topic::describe::{Topic, describe};
+use ketcd_operations::topic::in_sync::is_under_replicated;
 
 use super::usage::UsageArgs;
 use super::{mirror, tiers};
@@ -98,8 +98,8 @@ fn partitions_table(topics: &[Topic], usage: UsageArgs, format: Format) -> Table
 mod tests {
     use std::collections::BTreeMap;
 
-    use ketcd_admin::topic::describe::Partition;
-    use ketcd_admin::topic::usage::Usage;
+    use ketcd_operations::topic::describe::Partition;
+    use ketcd_operations::topic::usage::Usage;
 
     use super::*;
 

@@ -2,8 +2,8 @@
 
 use std::io::IsTerminal as _;
 
-use ketcd_admin::topic::retention::{self, Edit, Loss, Records};
-use ketcd_client::admin::configs::{self, Resource};
+use ketcd_client::requests::configs::{self, Resource};
+use ketcd_operations::topic::retention::{self, Edit, Loss, Records};
 
 use crate::prelude::*;
 

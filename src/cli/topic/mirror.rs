@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_admin::topic::mirror::DescribedMirror;
+use ketcd_operations::topic::mirror::DescribedMirror;
 
 use crate::prelude::*;
 

@@ -4,8 +4,8 @@
 use std::io::{IsTerminal as _, Read};
 use std::path::Path;
 
-use ketcd_admin::client::records::Acks;
 use ketcd_base::sys::files::read;
+use ketcd_operations::client::records::Acks;
 use ketcd_protocol::records::compression::Codec;
 use ketcd_records::produce::encoding::{Encoding, SchemaChoice};
 use ketcd_records::produce::input::LineFormat;

@@ -4,8 +4,8 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::TopicId;
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
-use ketcd_client::admin::topics::new_topic;
 use ketcd_client::reports::{STRAYS, StrayLog};
+use ketcd_client::requests::topics::new_topic;
 
 use super::create::create;
 use super::undelete;

@@ -1,8 +1,8 @@
 //! Shows what the partitions of a tiered topic have on their leaders' disks and in the bucket, for
 //! `ketcd topic describe`.
 
-use ketcd_admin::topic::tiers::reports;
 use ketcd_client::reports::TierReport;
+use ketcd_operations::topic::tiers::reports;
 
 use crate::prelude::*;
 

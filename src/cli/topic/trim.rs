@@ -4,11 +4,11 @@ use std::ops::Range;
 
 use delete_records_request::DeleteRecordsPartition;
 use delete_records_response::DeleteRecordsPartitionResult;
-use ketcd_admin::client::start::{Position, Start};
-use ketcd_admin::topic::trim::{self, Requests, Trimmed};
-use ketcd_admin::topic::usage::UsageQuery;
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
 use ketcd_client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
+use ketcd_operations::client::start::{Position, Start};
+use ketcd_operations::topic::trim::{self, Requests, Trimmed};
+use ketcd_operations::topic::usage::UsageQuery;
 
 use crate::prelude::*;
 use crate::terminal::input::can_confirm;

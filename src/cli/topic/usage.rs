@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use ketcd_admin::topic::usage::UsageQuery;
-use ketcd_admin::topic::usage::{Usage, Usages};
+use ketcd_operations::topic::usage::UsageQuery;
+use ketcd_operations::topic::usage::{Usage, Usages};
 use serde_json::Value;
 
 use crate::prelude::*;

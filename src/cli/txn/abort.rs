@@ -1,8 +1,8 @@
 //! `ketcd txn abort`: InitProducerId, which aborts the open transaction of a transactional id and fences its
 //! producer (`Admin.fenceProducers`).
 
-use ketcd_admin::client::coordinators::Kind;
-use ketcd_admin::client::records::producer_id_request;
+use ketcd_operations::client::coordinators::Kind;
+use ketcd_operations::client::records::producer_id_request;
 
 use super::describe::describe;
 use crate::prelude::*;

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use ketcd_admin::topic::mirror::DescribedMirror;
 use ketcd_base::types::Clock;
+use ketcd_operations::topic::mirror::DescribedMirror;
 
 use super::open::{OpenTransaction, abort, describe_producers, open_in};
 use crate::prelude::*;

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ketcd_admin::client::coordinators::Kind;
+use ketcd_operations::client::coordinators::Kind;
 
 use crate::prelude::*;
 

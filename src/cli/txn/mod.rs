@@ -5,7 +5,7 @@ pub mod describe;
 pub mod hanging;
 pub mod list;
 
-use ketcd_admin::txn::open;
+use ketcd_operations::txn::open;
 
 use crate::prelude::*;
 

@@ -7,8 +7,8 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{HolesQuestion, LinkProbe};
-use crate::admin::AdminError;
-use crate::admin::configs::{ConfigValue, Resource, describe_one};
+use crate::requests::AdminError;
+use crate::requests::configs::{ConfigValue, Resource, describe_one};
 use crate::{BrokerConn, ClientError};
 
 /// A question that a broker answers: the name of an entry of DescribeConfigs, bound to the type `T` of its

@@ -9,12 +9,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
-use ketcd_admin::client::OwnBroker;
 use ketcd_broker::Broker;
 use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::requests::reservation::Reservation;
 use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_client::{BrokerConn, ClientError};
+use ketcd_operations::client::OwnBroker;
 use ketcd_security::client::ClientSecurity;
 use ketcd_security::sasl::login::Login;
 use tokio::io::{AsyncReadExt as _, DuplexStream};
@@ -23,7 +23,7 @@ use tokio_util::io::StreamReader;
 use super::refused_batches::RefusedBatches;
 use crate::{BrokerService, Connection, Service as _};
 
-/// This broker as the way to its cluster, for the operations of `ketcd_admin`.
+/// This broker as the way to its cluster, for the operations of `ketcd_operations`.
 pub struct InProcess {
     pub broker: Arc<Broker>,
     /// The name in the audit trail.

@@ -8,7 +8,7 @@ use ketcd_base::types::{BrokerId, LeaderEpoch, TopicName};
 use ketcd_broker::admin::configs::broker_entity;
 pub use ketcd_broker::admin::topics::is_internal;
 use ketcd_broker::errors::ApiError;
-use ketcd_client::admin::configs::RESOURCE_APPLIED;
+use ketcd_client::requests::configs::RESOURCE_APPLIED;
 use ketcd_metadata::image::{ConfigEntity, Endpoint, ReplicaEntry};
 use ketcd_metadata::keys::Applied;
 use ketcd_protocol::error::ErrorCode;

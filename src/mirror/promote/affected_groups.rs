@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::group::committed::Commit;
-use ketcd_admin::group::list::ListedGroup;
-use ketcd_admin::group::members::describe;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::group::committed::Commit;
+use ketcd_operations::group::list::ListedGroup;
+use ketcd_operations::group::members::describe;
+use ketcd_operations::prelude::*;
 
 use crate::clusters::{Clusters, at_source};
 use crate::groups::{self, Ends, committed_at_source, committed_at_target};

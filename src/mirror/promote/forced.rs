@@ -5,10 +5,10 @@
 //! batch of the source can arrive, and it is repeated for a topic that has no mark any more.
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::no_leader;
-use ketcd_admin::prelude::*;
-use ketcd_admin::txn::open::{OpenTransaction, abort, open_in};
 use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
+use ketcd_operations::client::no_leader;
+use ketcd_operations::prelude::*;
+use ketcd_operations::txn::open::{OpenTransaction, abort, open_in};
 
 use super::{remove_marks, wait_for_leaders};
 use crate::clusters::TargetTopics;

@@ -12,13 +12,13 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::by_leader;
-use ketcd_admin::client::incomplete::Gaps;
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
 use ketcd_base::types::mirror::MirrorChange;
-use ketcd_client::admin::mirrors;
+use ketcd_client::requests::mirrors;
+use ketcd_operations::client::by_leader;
+use ketcd_operations::client::incomplete::Gaps;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::prelude::*;
 
 use self::affected_groups::AffectedGroups;
 use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, at_source};

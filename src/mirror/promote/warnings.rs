@@ -1,7 +1,7 @@
 //! Finds the groups that a promotion does not move, and that may miss records because of it.
 
-use ketcd_admin::group::list::list;
-use ketcd_admin::prelude::*;
+use ketcd_operations::group::list::list;
+use ketcd_operations::prelude::*;
 
 use super::affected_groups::{is_active, is_assigned};
 use crate::clusters::Clusters;

@@ -5,12 +5,12 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_admin::client::incomplete::may_pass;
-use ketcd_admin::client::no_leader;
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop};
 use ketcd_base::types::{Failing, Millis};
+use ketcd_operations::client::incomplete::may_pass;
+use ketcd_operations::client::no_leader;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::prelude::*;
 
 use super::cursor::Cursor;
 use super::job::{Ending, Job, Route, SharedTopic};

@@ -2,17 +2,17 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_admin::client::no_leader;
-use ketcd_admin::client::offsets::{ByPartition, Isolation, START};
-use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{Clock, TopicId};
-use ketcd_client::admin::configs::ConfigValue;
-use ketcd_client::admin::mirrors::MARK_SETTING;
-use ketcd_client::admin::replicas::Candidate;
-use ketcd_client::admin::topics;
 use ketcd_client::reports::MIRROR;
+use ketcd_client::requests::configs::ConfigValue;
+use ketcd_client::requests::mirrors::MARK_SETTING;
+use ketcd_client::requests::replicas::Candidate;
+use ketcd_client::requests::topics;
 use ketcd_config::ConfigSource;
+use ketcd_operations::client::no_leader;
+use ketcd_operations::client::offsets::{ByPartition, Isolation, START};
+use ketcd_operations::prelude::*;
 
 use crate::clusters::{Clusters, at_source};
 use crate::settings::SourceSettings;

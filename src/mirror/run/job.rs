@@ -7,9 +7,9 @@
 use std::sync::Arc;
 use std::sync::atomic::AtomicU64;
 
-use ketcd_admin::Error;
 use ketcd_base::types::TopicId;
 use ketcd_base::types::mirror::{MirrorMark, Stop};
+use ketcd_operations::Error;
 use parking_lot::Mutex;
 
 use super::cursor::Cursor;

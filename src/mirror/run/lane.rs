@@ -12,12 +12,12 @@ use std::time::Duration;
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::join_all;
-use ketcd_admin::client::records::Acks;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
 use ketcd_base::types::mirror::{Stop, StopCause};
-use ketcd_client::admin::mirrors::{COPY_TAG, CopiedFrom};
+use ketcd_client::requests::mirrors::{COPY_TAG, CopiedFrom};
 use ketcd_client::{BrokerConn, ClientError};
+use ketcd_operations::client::records::Acks;
+use ketcd_operations::prelude::*;
 use ketcd_security::client::ClientSecurity;
 use tokio::sync::{Notify, mpsc};
 

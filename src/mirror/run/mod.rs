@@ -19,8 +19,8 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::incomplete::may_pass;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::incomplete::may_pass;
+use ketcd_operations::prelude::*;
 
 use self::lanes::Lanes;
 pub use self::progress::{Progress, TopicProgress};

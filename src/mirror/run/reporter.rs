@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_admin::Error;
+use ketcd_operations::Error;
 
 use super::progress::Progress;
 

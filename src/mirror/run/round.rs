@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_admin::client::address_of;
-use ketcd_admin::client::offsets::ByPartition;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::address_of;
+use ketcd_operations::client::offsets::ByPartition;
+use ketcd_operations::prelude::*;
 
 use super::job::Route;
 use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, never_mirrored};

@@ -6,11 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ketcd_admin::client::incomplete::may_pass;
-use ketcd_admin::client::offsets::{ByPartition, END, Isolation};
-use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::MirrorChange;
 use ketcd_base::types::{Clock, Failing, TopicId};
+use ketcd_operations::client::incomplete::may_pass;
+use ketcd_operations::client::offsets::{ByPartition, END, Isolation};
+use ketcd_operations::prelude::*;
 
 use super::copy::{QUIET_FAILURE, TopicCopy};
 use super::job::Ending;

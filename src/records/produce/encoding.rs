@@ -1,6 +1,6 @@
 //! Chooses the schemas for the keys and values of a topic, and encodes lines with them.
 
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::{Decoder, Encoder, Role};
 use serde::Deserialize;
 

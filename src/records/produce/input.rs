@@ -6,7 +6,7 @@ use std::io::{BufReader, Read};
 
 use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 use serde::de::IgnoredAny;
 use serde::{Deserialize, Deserializer};
 use serde_json::value::RawValue;

@@ -13,10 +13,10 @@ use std::collections::BTreeMap;
 use std::io::Read;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::records::Acks;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
-use ketcd_client::admin::configs::Resource;
+use ketcd_client::requests::configs::Resource;
+use ketcd_operations::client::records::Acks;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::compression::Codec;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 use tokio::sync::mpsc;

@@ -2,8 +2,8 @@
 //! unknown registry.
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::client::start::Start;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::start::Start;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::Role;
 
 use crate::format::RecordView;

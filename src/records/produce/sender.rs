@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use bytes::Bytes;
-use ketcd_admin::client::records::{Acks, produce_request, producer_id_request, version_max};
-use ketcd_admin::client::{by_leader, no_leader};
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::records::{Acks, produce_request, producer_id_request, version_max};
+use ketcd_operations::client::{by_leader, no_leader};
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::BatchBuilder;
 
 /// The records that this run wrote to one partition. The offsets belong to the run's first and last record,

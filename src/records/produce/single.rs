@@ -2,10 +2,10 @@
 
 use std::sync::Arc;
 
-use ketcd_admin::client::records::{Acks, produce_request, version_max};
-use ketcd_admin::client::{by_leader, leader, no_leader, no_such_partition};
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
+use ketcd_operations::client::records::{Acks, produce_request, version_max};
+use ketcd_operations::client::{by_leader, leader, no_leader, no_such_partition};
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::{BatchBuilder, NewRecord};
 use ketcd_schemas::{Decoder, Role};
 use serde::Deserialize;

@@ -1,6 +1,6 @@
 //! Decides which records a search finds.
 
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::{Content, Decoded};
 use serde::Deserialize;
 use serde_json::Value;

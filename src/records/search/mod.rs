@@ -10,8 +10,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_admin::prelude::*;
 use ketcd_base::types::Clock;
+use ketcd_operations::prelude::*;
 use ketcd_schemas::Decoder;
 use serde_json::value::{RawValue, to_raw_value};
 

@@ -3,7 +3,7 @@
 
 use std::borrow::Cow;
 
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 use regex::bytes::{Captures, Regex, RegexBuilder};
 use serde_json::{Number, Value};
 

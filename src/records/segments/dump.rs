@@ -2,8 +2,8 @@
 
 use std::path::Path;
 
-use ketcd_admin::client::records::{records, timestamp, timestamp_type};
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::records::{records, timestamp, timestamp_type};
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::segment_reader::SegmentBatch;
 use ketcd_protocol::records::walk;
 

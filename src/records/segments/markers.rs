@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 
-use ketcd_admin::prelude::*;
 use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::marker::EndMarker;
 use ketcd_protocol::records::segment_reader::SegmentBatch;

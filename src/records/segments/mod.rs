@@ -7,7 +7,7 @@ pub mod verify;
 
 use std::path::Path;
 
-use ketcd_admin::prelude::*;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::segment_reader::{SegmentBatch, SegmentReader};
 
 /// Visits the batches of a segment, and returns the size of its preallocated space. Fails if damage keeps it

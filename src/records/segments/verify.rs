@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use ketcd_admin::client::records::records;
-use ketcd_admin::prelude::*;
+use ketcd_operations::client::records::records;
+use ketcd_operations::prelude::*;
 use ketcd_protocol::records::batch::BatchHeader;
 use ketcd_protocol::records::segment_reader::{SegmentBatch, SegmentReader};
 use ketcd_protocol::records::walk;

@@ -10,7 +10,7 @@ pub mod stored;
 use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::quota::{QuotaEntity, QuotaName};
-use ketcd_client::admin::quotas::Quotas;
+use ketcd_client::requests::quotas::Quotas;
 use ketcd_security::Principal;
 use serde::{Deserialize, Serialize};
 

@@ -9,8 +9,8 @@
 
 use futures_util::future::BoxFuture;
 use ketcd_client::BrokerConn;
-use ketcd_client::admin::AdminError;
-use ketcd_client::admin::configs::{self, Resource};
+use ketcd_client::requests::AdminError;
+use ketcd_client::requests::configs::{self, Resource};
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use ketcd_metadata::keys::Applied;
 

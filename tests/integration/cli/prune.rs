@@ -5,8 +5,8 @@ use std::process::{Child, Stdio};
 
 use harness::program::run;
 use harness::{Broker, block_on, eventually_blocking};
-use ketcd::client::admin::configs::{self, Resource};
-use ketcd::client::admin::{acls, users};
+use ketcd::client::requests::configs::{self, Resource};
+use ketcd::client::requests::{acls, users};
 
 const AUTHORIZER: [&str; 4] = [
     "--set",

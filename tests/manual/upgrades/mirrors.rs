@@ -2,7 +2,7 @@
 
 use harness::Broker;
 use harness::client::{create_topic, fetch, produce_values, values_of};
-use ketcd::client::admin::mirrors::{MARK_SETTING, MarkChanges, change_mark};
+use ketcd::client::requests::mirrors::{MARK_SETTING, MarkChanges, change_mark};
 use ketcd::types::mirror::MirrorChange;
 
 use super::{earlier, restart, upgraded_broker};

@@ -6,7 +6,7 @@ use std::time::Duration;
 
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark};
 use ketcd_base::types::{TopicName, shortened, words};
-use ketcd_client::admin::mirrors::{MARK_SETTING, MarkChanges};
+use ketcd_client::requests::mirrors::{MARK_SETTING, MarkChanges};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_metadata::{MarkError, check_new_mark, mark_after};
 use ketcd_protocol::error::ErrorCode;

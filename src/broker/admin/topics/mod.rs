@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::{BrokerId, TopicId, TopicName, random, words};
-use ketcd_client::admin::mirrors::MARK_SETTING;
+use ketcd_client::requests::mirrors::MARK_SETTING;
 use ketcd_config::validate_topic_configs;
 use ketcd_config::value::is_true;
 use ketcd_coordinator::group::OFFSETS_TOPIC;

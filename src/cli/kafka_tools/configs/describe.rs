@@ -1,9 +1,9 @@
 //! `kafka-configs --describe`.
 
 use ketcd_base::types::quota::{QuotaEntity, QuotaName};
-use ketcd_client::admin::configs::Resource;
-use ketcd_client::admin::quotas;
 use ketcd_client::messages::describe_configs_response::DescribeConfigsResourceResult;
+use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::quotas;
 use ketcd_config::ConfigSource;
 use ketcd_security::sasl::Mechanism;
 use ketcd_security::sasl::scram::Hash;

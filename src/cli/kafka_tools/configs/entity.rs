@@ -4,9 +4,9 @@ use std::ffi::OsString;
 
 use clap::ValueEnum as _;
 use clap::builder::NonEmptyStringValueParser;
-use ketcd_admin::{Error, Outcome};
 use ketcd_base::types::quota::{QuotaEntity, QuotaName};
-use ketcd_client::admin::configs::Resource;
+use ketcd_client::requests::configs::Resource;
+use ketcd_operations::{Error, Outcome};
 
 /// Kafka's name for the default entity.
 const DEFAULT: &str = "<default>";

@@ -9,7 +9,7 @@ use std::collections::BTreeSet;
 use std::ffi::OsString;
 
 use ketcd_base::types::quota::{QuotaEntity, QuotaName};
-use ketcd_client::admin::{quotas, users};
+use ketcd_client::requests::{quotas, users};
 use ketcd_security::sasl::Mechanism;
 use ketcd_security::sasl::scram::Hash;
 

@@ -2,7 +2,7 @@
 
 use std::num::NonZeroU16;
 
-use ketcd_admin::{Error, Outcome};
+use ketcd_operations::{Error, Outcome};
 use ketcd_security::sasl::scram::ITERATIONS;
 
 /// Reads `k1=v1,k2=[v2,v3]`.

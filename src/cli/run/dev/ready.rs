@@ -4,7 +4,7 @@ use std::path::PathBuf;
 use std::process::Command;
 use std::time::Duration;
 
-use ketcd_client::admin::topics;
+use ketcd_client::requests::topics;
 use ketcd_config::initial_topics::InitialTopic;
 
 use crate::client::security::ClientSecurityArgs;

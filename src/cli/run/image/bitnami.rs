@@ -2,11 +2,11 @@
 
 use std::path::Path;
 
-use ketcd_admin::{Error, ErrorKind, Outcome};
 use ketcd_base::types::words::count;
 use ketcd_config::problem::Severity;
 use ketcd_config::sources::origin::Origin;
 use ketcd_config::{self as config, LoadOptions, Settings, protocol_of_listener};
+use ketcd_operations::{Error, ErrorKind, Outcome};
 use ketcd_security::password_in;
 use ketcd_security::sasl::listener::SecurityProtocol;
 

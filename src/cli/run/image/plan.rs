@@ -1,8 +1,8 @@
 //! Decides what a container of the image `kafka` runs. This module does no I/O.
 
-use ketcd_admin::{Error, ErrorKind, Outcome};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_config::{Settings, protocol_of_listener};
+use ketcd_operations::{Error, ErrorKind, Outcome};
 
 use super::adoption::State;
 use super::quorum::{Address, Quorum, Voter};

@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ketcd_admin::client::start::{Position, Start};
 use ketcd_base::types::Clock;
+use ketcd_operations::client::start::{Position, Start};
 
 use crate::prelude::*;
 

@@ -4,15 +4,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_admin::client::coordinators::Kind;
-use ketcd_admin::client::start::{Position, Start};
-use ketcd_admin::group::committed::{Offsets, commit_as, committed, first_code};
-use ketcd_admin::group::{assignment, group_id};
 use ketcd_base::types::Clock;
 use ketcd_client::StrBytes;
 use ketcd_client::messages::join_group_request::JoinGroupRequestProtocol;
 use ketcd_client::messages::join_group_response::JoinGroupResponseMember;
 use ketcd_client::messages::sync_group_request::SyncGroupRequestAssignment;
+use ketcd_operations::client::coordinators::Kind;
+use ketcd_operations::client::start::{Position, Start};
+use ketcd_operations::group::committed::{Offsets, commit_as, committed, first_code};
+use ketcd_operations::group::{assignment, group_id};
 use ketcd_protocol::messages::consumer_protocol::{self, Partitions};
 
 use super::leaderless::Leaderless;

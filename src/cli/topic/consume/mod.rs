@@ -9,10 +9,10 @@ mod member;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use ketcd_admin::client::no_leader;
-use ketcd_admin::client::offsets::Isolation;
-use ketcd_admin::client::start::Start;
 use ketcd_base::types::Clock;
+use ketcd_operations::client::no_leader;
+use ketcd_operations::client::offsets::Isolation;
+use ketcd_operations::client::start::Start;
 use ketcd_records::printer::{Decoding, Printer};
 use ketcd_records::reading;
 use ketcd_records::reading::TopicReader;

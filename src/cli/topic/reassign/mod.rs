@@ -6,10 +6,10 @@ pub(crate) mod running;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_admin::client::broker_ids;
-use ketcd_client::admin::configs::{self, Resource};
-use ketcd_client::admin::replicas::{self, Candidate, MIN_IN_SYNC, Unhealthy};
-use ketcd_client::admin::topics;
+use ketcd_client::requests::configs::{self, Resource};
+use ketcd_client::requests::replicas::{self, Candidate, MIN_IN_SYNC, Unhealthy};
+use ketcd_client::requests::topics;
+use ketcd_operations::client::broker_ids;
 use running::running;
 
 use crate::prelude::*;

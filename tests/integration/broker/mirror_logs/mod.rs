@@ -14,9 +14,9 @@ use harness::client::{
     build, code, fetch, fetch_partition, fetch_request, list_offset, produce_request, records_of,
 };
 use ketcd::client::BrokerConn;
-use ketcd::client::admin::mirrors::{COPY_TAG, CopiedFrom, MARK_SETTING, MarkChanges, change_mark};
 use ketcd::client::messages::ProduceRequest;
 use ketcd::client::messages::produce_response::PartitionProduceResponse;
+use ketcd::client::requests::mirrors::{COPY_TAG, CopiedFrom, MARK_SETTING, MarkChanges, change_mark};
 use ketcd::log::format::empty::empty_batches;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::records::BatchBuilder;

@@ -9,8 +9,8 @@ use harness::client::begin_transaction;
 use harness::process::Process;
 use harness::program::{self, CommandOutput};
 use harness::{Broker, TIMEOUT, block_on, eventually_blocking};
-use ketcd::admin::client::Cluster;
-use ketcd::admin::group::committed;
+use ketcd::operations::client::Cluster;
+use ketcd::operations::group::committed;
 use serde_json::Value;
 
 use crate::broker::fixture::LONG_MS;

@@ -2,7 +2,7 @@
 
 use harness::client::produce_request;
 use harness::{Broker, block_on};
-use ketcd::client::admin::mirrors::{COPY_TAG, CopiedFrom};
+use ketcd::client::requests::mirrors::{COPY_TAG, CopiedFrom};
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use ketcd::types::mirror::MIRRORED_PRODUCER_BIT;
 use ketcd::types::mirror::MirrorChange::{Promoted, Resumed};

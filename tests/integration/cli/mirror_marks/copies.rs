@@ -2,7 +2,7 @@
 
 use harness::program::ketcd;
 use harness::{Broker, directory, eventually_blocking};
-use ketcd::client::admin::mirrors::MARK_SETTING;
+use ketcd::client::requests::mirrors::MARK_SETTING;
 use ketcd::types::mirror::MirrorChange::{Promoted, Synced};
 
 use super::{MARK, assert_fails, change, create_mirror, create_troubled_mirror, mark_of, meta, run};

@@ -9,7 +9,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::iter::once;
 
 use ketcd_base::types::Millis;
-use ketcd_client::admin::configs::Resource;
+use ketcd_client::requests::configs::Resource;
 use ketcd_config::compare::{RETENTION_KEYS, keeps_less};
 use ketcd_config::key::Key;
 use ketcd_config::registry::TOPIC_KEYS;

@@ -1,6 +1,6 @@
 //! The users with SCRAM credentials (KIP-554).
 
-use ketcd_client::admin::users;
+use ketcd_client::requests::users;
 use ketcd_security::sasl::Mechanism;
 
 use crate::prelude::*;

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::{ReportError, STATUS, Sample, Status};
+use ketcd_client::requests::configs::Resource;
 
 use crate::prelude::*;
 

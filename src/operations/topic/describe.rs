@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use ketcd_base::types::ids::encode_uuid;
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::TierReport;
+use ketcd_client::requests::configs::Resource;
 use ketcd_config::ConfigSource;
 use ketcd_config::value::is_true;
 use ketcd_metadata::tiers::ENABLE;

@@ -5,7 +5,7 @@ use std::num::NonZeroUsize;
 use std::time::Duration;
 
 use ketcd_base::types::ids::encode_uuid;
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 
 use super::in_sync::{InSyncNeeds, is_under_replicated};
 use super::mirror::DescribedMirror;

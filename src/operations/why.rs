@@ -1,7 +1,7 @@
 //! The state of a partition and why it changed last, as a broker tells it.
 
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::{PartitionReport, ReportError, WHY};
+use ketcd_client::requests::configs::Resource;
 
 use super::prelude::*;
 

@@ -5,8 +5,8 @@ use std::io;
 use std::path::Path;
 
 use ketcd_client::ClientError;
-use ketcd_client::admin::{self, AdminError};
 use ketcd_client::reports::ReportError;
+use ketcd_client::requests::{self, AdminError};
 use ketcd_protocol::error::ErrorCode;
 
 /// The result of an operation, or the error to show.
@@ -114,7 +114,7 @@ impl Error {
             matches!(error, Some(ErrorCode::UnknownTopicOrPartition | ErrorCode::UnknownTopicId));
         let may_pass = error.is_some_and(ErrorCode::retriable) && !is_missing;
         let kind = if may_pass { ErrorKind::Temporary } else { ErrorKind::Failed };
-        let mut built = Self::new(kind, format!("{what}: {}", admin::reason(code, message)));
+        let mut built = Self::new(kind, format!("{what}: {}", requests::reason(code, message)));
         built.code = error;
         built.remedies.extend(error.and_then(remedy_of).map(str::to_owned));
         built

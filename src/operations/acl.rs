@@ -1,6 +1,6 @@
 //! The ACLs of a cluster.
 
-use ketcd_client::admin::acls::{self, Filter};
+use ketcd_client::requests::acls::{self, Filter};
 use ketcd_security::authorizer::Acl;
 
 use crate::prelude::*;

@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::messages::describe_configs_response::{
     DescribeConfigsResourceResult, DescribeConfigsResult,
 };
+use ketcd_client::requests::configs::Resource;
 use ketcd_config::ConfigSource;
 use ketcd_config::compare::key_for_all_topics;
 

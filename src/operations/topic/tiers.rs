@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_client::admin::configs::Resource;
 use ketcd_client::reports::{TIERS, TierReport};
+use ketcd_client::requests::configs::Resource;
 
 use crate::client::by_leader;
 use crate::prelude::*;

@@ -3,9 +3,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_client::admin::configs::{self, Resource};
-use ketcd_client::admin::replicas::MIN_IN_SYNC;
 use ketcd_client::messages::metadata_response::MetadataResponsePartition;
+use ketcd_client::requests::configs::{self, Resource};
+use ketcd_client::requests::replicas::MIN_IN_SYNC;
 
 use super::reassignments::running;
 use crate::prelude::*;

@@ -1,6 +1,6 @@
 //! Creates a topic.
 
-use ketcd_client::admin::topics;
+use ketcd_client::requests::topics;
 
 use crate::prelude::*;
 

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_client::admin::topics;
+use ketcd_client::requests::topics;
 
 use crate::client::broker_ids;
 use crate::prelude::*;

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use ketcd_base::types::mirror::{MirrorMark, StopCause};
 use ketcd_base::types::{Millis, TopicId};
-use ketcd_client::admin::mirrors;
+use ketcd_client::requests::mirrors;
 
 use crate::prelude::*;
 

@@ -11,7 +11,7 @@ mod settings;
 use std::collections::BTreeSet;
 use std::fmt;
 
-use ketcd_client::admin::mirrors;
+use ketcd_client::requests::mirrors;
 
 use self::affected::Affected;
 use self::count::Contents;

@@ -1,9 +1,9 @@
 //! What most code that asks a cluster uses.
 
 pub use ketcd_base::types::words::{self, count};
-pub use ketcd_client::admin::{text, topic_name};
 pub use ketcd_client::messages::metadata_response::MetadataResponseTopic;
 pub use ketcd_client::messages::*;
+pub use ketcd_client::requests::{text, topic_name};
 pub use ketcd_protocol::error::ErrorCode;
 pub use serde::Serialize;
 

@@ -3,8 +3,8 @@
 
 use ketcd_base::telemetry::loggers::{ROOT, parent};
 use ketcd_client::BrokerConn;
-use ketcd_client::admin::AdminError;
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
+use ketcd_client::requests::AdminError;
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 
 use super::snapshot::{ClusterSnapshot, fenced, is_at_last_address};
 use crate::prelude::*;

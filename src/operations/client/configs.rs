@@ -1,9 +1,9 @@
 //! Finds the broker to ask about a configuration.
 
 use ketcd_client::BrokerConn;
-use ketcd_client::admin::configs::{self, ConfigValue, Resource};
-use ketcd_client::admin::replicas::MIN_IN_SYNC;
 use ketcd_client::reports::{Argument, Report};
+use ketcd_client::requests::configs::{self, ConfigValue, Resource};
+use ketcd_client::requests::replicas::MIN_IN_SYNC;
 use ketcd_config::ConfigSource;
 use serde::de::DeserializeOwned;
 
