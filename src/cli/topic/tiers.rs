@@ -6,7 +6,8 @@ use ketcd_operations::topic::tiers::reports;
 
 use crate::prelude::*;
 
-/// Before a confirmation: the sizes of the replicas do not show what is at stake.
+/// Prints how much each topic has in the bucket. A command does this before it asks for a confirmation,
+/// because the sizes of the replicas do not show what is at stake.
 pub async fn mention_bucket(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) {
     for (topic, partitions) in reports(cluster, topics).await {
         let size_bytes =

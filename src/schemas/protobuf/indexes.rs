@@ -31,7 +31,8 @@ impl MapEntries {
     }
 }
 
-/// No index means the first message.
+/// Reads the indexes at the start of `payload`, and returns the message that they name. An empty list of
+/// indexes names the first message.
 pub fn read(file: &FileDescriptor, entries: MapEntries, payload: &mut &[u8]) -> Result<MessageDescriptor> {
     let mut found = None;
     for _ in 0..read_index(payload)? {

@@ -19,7 +19,7 @@ pub const DESCRIPTORS: &str = "/dev/fd";
 /// What the socket does not take is read again, so this is about the size of its buffer.
 const SEND_BYTES_MAX: usize = 128 << 10;
 
-/// The caller then writes zeros.
+/// Always fails, because this system cannot reserve space in a file. The caller then writes zeros.
 pub const fn allocate(_file: &File, _position: u64, _length: u64) -> rustix::io::Result<()> {
     Err(rustix::io::Errno::OPNOTSUPP)
 }
@@ -108,7 +108,8 @@ impl ParentDeathSignal {
         Ok((child, Self(shell)))
     }
 
-    /// Another process may get the id of the child.
+    /// Ends the shell that would kill the child. Call this when the child has ended, because another process
+    /// may get its id.
     pub fn cancel(&mut self) {
         kill(&mut self.0);
     }

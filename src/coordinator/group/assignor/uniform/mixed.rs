@@ -1,4 +1,8 @@
-//! `uniform` for members with different subscriptions.
+//! The assignor `uniform` for members with different subscriptions.
+//!
+//! A *place* is the position of a partition in the [`Layout`], which numbers the partitions of all topics. A
+//! *kind* is a set of members with the same subscription. A member's *load* is the number of its partitions.
+#![allow(clippy::indexing_slicing, reason = "places and members are numbered here, and not by a client")]
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet, BinaryHeap};
@@ -39,8 +43,8 @@ pub(super) fn assign(spec: &GroupSpec<'_>, subscriptions: &Subscriptions) -> Ass
     }
     let mut owned = vec![Vec::new(); spec.members.len()];
     for (place, owner) in state.owners.iter().enumerate() {
-        if let Some(places) = owner.and_then(|owner| owned.get_mut(owner)) {
-            places.push(place);
+        if let Some(owner) = owner {
+            owned[*owner].push(place);
         }
     }
     layout.assignment(spec, owned)
@@ -48,8 +52,11 @@ pub(super) fn assign(spec: &GroupSpec<'_>, subscriptions: &Subscriptions) -> Ass
 
 /// The assignment so far.
 struct State {
+    /// The owner of each place.
     owners: Vec<Option<MemberIndex>>,
+    /// The owner that each place has kept from the previous assignment.
     before: Vec<Option<MemberIndex>>,
+    /// The load of each member.
     loads: Vec<usize>,
 }
 
@@ -64,42 +71,28 @@ impl State {
         let mut owners = vec![None; layout.len()];
         for (member, places) in kept.owned.iter().enumerate() {
             for place in places {
-                if let Some(owner) = owners.get_mut(*place) {
-                    *owner = Some(member);
-                }
+                owners[*place] = Some(member);
             }
         }
         let loads = kept.owned.iter().map(Vec::len).collect();
         Self { before: owners.clone(), owners, loads }
     }
 
-    fn load(&self, member: MemberIndex) -> usize {
-        self.loads.get(member).copied().unwrap_or_default()
-    }
-
-    fn owner(&self, place: PartitionPos) -> Option<MemberIndex> {
-        self.owners.get(place).copied().flatten()
-    }
-
+    /// Makes `to` the owner of a partition.
     fn give(&mut self, place: PartitionPos, to: MemberIndex) {
-        if let Some(load) = self.owner(place).and_then(|from| self.loads.get_mut(from)) {
-            *load -= 1;
+        if let Some(from) = self.owners[place].replace(to) {
+            self.loads[from] -= 1;
         }
-        if let Some(load) = self.loads.get_mut(to) {
-            *load += 1;
-        }
-        if let Some(owner) = self.owners.get_mut(place) {
-            *owner = Some(to);
-        }
+        self.loads[to] += 1;
     }
 
     /// Gives the free partitions among `places` to their least loaded subscribers.
     fn fill(&mut self, places: impl Iterator<Item = PartitionPos>, subscribers: &[MemberIndex]) {
-        let free: Vec<_> = places.filter(|place| self.owner(*place).is_none()).collect();
+        let free: Vec<_> = places.filter(|place| self.owners[*place].is_none()).collect();
         if free.is_empty() {
             return;
         }
-        let mut least: BinaryHeap<_> = subscribers.iter().map(|m| Reverse((self.load(*m), *m))).collect();
+        let mut least: BinaryHeap<_> = subscribers.iter().map(|m| Reverse((self.loads[*m], *m))).collect();
         for place in free {
             let Some(mut top) = least.peek_mut() else { return };
             let Reverse((load, member)) = &mut *top;
@@ -111,19 +104,19 @@ impl State {
     /// Moves partitions of a topic from its most to its least loaded subscriber until their counts differ by
     /// less than two. Returns the number of moves.
     fn level(&mut self, topic: Range<PartitionPos>, subscribers: &[MemberIndex]) -> usize {
-        let least = subscribers.iter().map(|m| self.load(*m)).min().unwrap_or_default();
-        let most = topic.clone().filter_map(|place| self.owner(place)).map(|m| self.load(m)).max();
+        let least = subscribers.iter().map(|m| self.loads[*m]).min().unwrap_or_default();
+        let most = topic.clone().filter_map(|place| self.owners[place]).map(|m| self.loads[m]).max();
         if most.unwrap_or_default() < least + 2 {
             return 0;
         }
         let mut owned: BTreeMap<MemberIndex, Vec<PartitionPos>> = BTreeMap::new();
         for place in topic {
-            if let Some(owner) = self.owner(place) {
+            if let Some(owner) = self.owners[place] {
                 owned.entry(owner).or_default().push(place);
             }
         }
-        let mut takers: BTreeSet<_> = subscribers.iter().map(|m| (self.load(*m), *m)).collect();
-        let mut givers: BTreeSet<_> = owned.keys().map(|m| (self.load(*m), *m)).collect();
+        let mut takers: BTreeSet<_> = subscribers.iter().map(|m| (self.loads[*m], *m)).collect();
+        let mut givers: BTreeSet<_> = owned.keys().map(|m| (self.loads[*m], *m)).collect();
         let mut moved = 0;
         while let Some(&(most, giver)) = givers.last()
             && let Some(&(least, taker)) = takers.first()
@@ -153,10 +146,10 @@ impl State {
 
     /// Swaps the new owners of moved partitions of a topic so that more of them are in the rack of a replica.
     fn exchange(&mut self, topic: Range<PartitionPos>, racks: &Racks<'_>) {
-        let changed = topic.filter(|p| self.before.get(*p).copied().flatten() != self.owner(*p));
-        let (places, seats): (Vec<_>, Vec<_>) =
-            changed.filter_map(|place| Some((place, self.owner(place)?))).unzip();
-        for (place, member) in racks.seat(&places, &seats) {
+        let changed = topic.filter(|p| self.before[*p] != self.owners[*p]);
+        let (places, owners): (Vec<_>, Vec<_>) =
+            changed.filter_map(|place| Some((place, self.owners[place]?))).unzip();
+        for (place, member) in racks.seat(&places, &owners) {
             self.give(place, member);
         }
     }
