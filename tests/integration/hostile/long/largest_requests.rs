@@ -32,6 +32,8 @@ const FRAME_BYTES_MAX: usize = 24 * MIB;
 /// A stored user is metadata, and not memory of its request. Half of this remains after a restart, and the
 /// rest is history and cache of the embedded etcd.
 const STORED_USER_BYTES: usize = 1_500;
+/// An ACL on a resource of its own is metadata too. The broker needs this much for it after a restart.
+const STORED_ACL_BYTES: usize = 2_500;
 const AUTHORIZER: &str = "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer";
 const METADATA: i16 = 3;
 const JOIN_GROUP: i16 = 11;
@@ -183,11 +185,12 @@ fn fillings(key: i16, client: Client) -> Vec<Filling> {
 
 /// The metadata that the largest request leaves in the broker.
 fn stored_bytes(sample: &Sample, array: &Array, filling: Filling, client: Client) -> usize {
-    let stores_users = apis::name(sample.key) == "AlterUserScramCredentials"
-        && array.name == "upsertions"
-        && matches!(filling, Filling::Distinct)
-        && client == Client::Allowed;
-    if stores_users { sample.largest_count(array, filling) * STORED_USER_BYTES } else { 0 }
+    let each_bytes = match (apis::name(sample.key), &*array.name, filling, client) {
+        ("AlterUserScramCredentials", "upsertions", Filling::Distinct, Client::Allowed) => STORED_USER_BYTES,
+        ("CreateAcls", "creations", Filling::Distinct, Client::Allowed) => STORED_ACL_BYTES,
+        _ => return 0,
+    };
+    sample.largest_count(array, filling) * each_bytes
 }
 
 /// Describes the first request with which the broker grew too much.
