@@ -9,7 +9,8 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use harness::client::{
-    batch, connect, fetch, fetch_partition, fetch_request, named, new_topic, produce_values, text,
+    batch, connect, fetch, fetch_partition, fetch_request, named, new_topic, produce_values, request_topic,
+    text,
 };
 use harness::{TIMEOUT, Weight, block_on, eventually_blocking, pause_blocking, skip};
 use ketcd::client::encode_frame;
@@ -27,6 +28,8 @@ use crate::hostile::{MIB, is_long};
 
 /// The settings of this many topics, with their documentation, make a list that needs the assured part.
 const DESCRIBED_TOPICS: usize = 1_500;
+/// The metadata of a topic with this many partitions has 200 KB, and so is never refused.
+const WIDE_PARTITIONS: i32 = 7_500;
 const RESOURCE_TOPIC: i8 = 2;
 /// The time between two readings of the broker's memory.
 const SAMPLE_INTERVAL: Duration = Duration::from_millis(10);
@@ -49,19 +52,21 @@ fn broker_stays_within_its_limit_and_serves_under_all_kinds_of_load_at_once() {
     let bomb = produce_frame(&uncompressed.name, &bomb(64 * MIB));
     let listing = describe_new_topics(&address);
     let long_names = metadata_of_long_names();
+    let wide = metadata_of_wide_topic(&address);
     let idle = new_topic_with(&address, "idle", &[]);
     let before = broker.memory_bytes();
 
     let normal_client =
         NormalClient::start(&address, produce_frame(&topic.name, &batch(&["a polite record"])));
     let attack = Attack { broker: &broker, address: &address, topic: &topic, normal_client: &normal_client };
-    let loads: [Load<'_>; 9] = [
+    let loads: [Load<'_>; 10] = [
         &|| half_sent_frames(&attack),
         &|| largest_frames(&attack),
         &|| clients_that_do_not_read(&attack),
         &|| drop(responses_begin(&address, &bomb, 8)),
         &|| leave_unread(&attack, &long_names),
         &|| leave_unread(&attack, &encode_frame(&listing, 4, 1, "stalled").unwrap()),
+        &|| pipeline_unread(&attack, &wide),
         &|| read_listing(&address, &listing),
         &|| park_fetches(&attack, &idle),
         &|| write_compact_and_read(&attack, &compacted),
@@ -143,6 +148,16 @@ fn metadata_of_long_names() -> Bytes {
     encode_frame(&request.with_allow_auto_topic_creation(false), 12, 1, "stalled").unwrap()
 }
 
+/// Creates a topic with many partitions, and returns a small request for its metadata.
+fn metadata_of_wide_topic(address: &str) -> Bytes {
+    let topic = new_topic("wide", WIDE_PARTITIONS, 1, &[]);
+    let created = block_on(async { request_topic(&mut connect(address).await, topic).await.unwrap() });
+    assert_eq!(created.error_code, 0);
+
+    let topic = MetadataRequestTopic::default().with_name(Some(named("wide")));
+    encode_frame(&MetadataRequest::default().with_topics(Some(vec![topic])), 1, 1, "stalled").unwrap()
+}
+
 /// Sends `frame` on `count` connections at once, and returns those on which a response has begun. The broker
 /// may close the others because further clients have needed their memory.
 fn responses_begin(address: &str, frame: &[u8], count: usize) -> Vec<TcpStream> {
@@ -160,6 +175,12 @@ fn responses_begin(address: &str, frame: &[u8], count: usize) -> Vec<TcpStream> 
 /// Clients send `frame`, and read only the length of its response.
 fn leave_unread(attack: &Attack<'_>, frame: &[u8]) {
     let _unread = responses_begin(attack.address, frame, 2);
+    attack.normal_client.wait_for_answers(200);
+}
+
+/// Many clients send `frame` 32 times in a row, and read only the length of the first response.
+fn pipeline_unread(attack: &Attack<'_>, frame: &[u8]) {
+    let _unread = responses_begin(attack.address, &frame.repeat(32), 80);
     attack.normal_client.wait_for_answers(200);
 }
 
