@@ -19,8 +19,8 @@
 //! adds an eighth to the budget, covers the difference. [`super::reservation`] describes how one request uses
 //! these parts.
 //!
-//! Two kinds of request get no estimate, and so never wait: small ones such as heartbeats, and the requests of
-//! other brokers. A Produce request holds its memory until the followers have fetched, so their fetches
+//! Two kinds of request get no estimate, and so never wait: small ones such as heartbeats, and the requests
+//! of other brokers. A Produce request holds its memory until the followers have fetched, so their fetches
 //! must not wait for that memory.
 
 use std::future::poll_fn;
