@@ -2,8 +2,7 @@
 
 use std::process::ExitCode;
 
-pub use ketcd_operations::error::{Error as CliError, Outcome, check};
-use ketcd_operations::{Error, ErrorKind};
+use ketcd_operations::{Error, ErrorKind, Outcome};
 
 use super::terminal::output;
 use super::terminal::screen::Screen;

@@ -71,7 +71,7 @@ use std::process::ExitCode;
 
 pub use args::{Cli, Command};
 use clap::{CommandFactory as _, FromArgMatches as _};
-pub use exit::{CliError, Exit, Outcome};
+pub use exit::Exit;
 use ketcd_base::telemetry::stderr;
 use ketcd_base::types::text::printable;
 use ketcd_config::sources::environment::is_service_variable;

@@ -10,7 +10,6 @@ use std::time::Duration;
 
 use ketcd_operations::client::*;
 use ketcd_operations::{Error, ErrorKind, Outcome};
-use ketcd_perf::reader;
 
 use self::bootstrap::{Bootstrap, BootstrapParser, Source, VARIABLE};
 use self::security::ClientSecurityArgs;

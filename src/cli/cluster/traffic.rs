@@ -1,6 +1,6 @@
 //! `ketcd cluster traffic`: shows records and bytes per second.
 
-use ketcd_operations::cluster::traffic::{status_of, traffic};
+use ketcd_operations::cluster::traffic::traffic;
 
 use crate::prelude::*;
 

@@ -10,10 +10,10 @@ use futures_util::future::join_all;
 use ketcd_client::messages::metadata_response::MetadataResponseBroker;
 use ketcd_client::requests::configs::Resource;
 use ketcd_client::{BrokerConn, ClientError};
+use ketcd_operations::client::{CLIENT_ID, address_of};
 use tokio::time::Instant;
 
 use super::{ADVERTISED, Report, fault};
-use crate::client::{CLIENT_ID, address_of};
 use crate::prelude::*;
 
 /// With their default settings, ketcd and Apache Kafka stop listing a dead broker within this time.

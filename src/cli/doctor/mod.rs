@@ -9,9 +9,10 @@ use std::time::Duration;
 
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_config::PROTOCOL_MAP;
+use ketcd_operations::client::CLIENT_ID;
 use ketcd_security::client::ClientSecurity;
 
-use super::client::{CLIENT_ID, addresses};
+use super::client::addresses;
 use crate::prelude::*;
 
 const ADVERTISED: &str = "advertised.listeners";

@@ -6,19 +6,18 @@
 use ketcd_base::types::{Clock, random};
 use ketcd_client::requests::topics::{self, new_topic};
 use ketcd_config::REPLICATION_FACTOR;
+use ketcd_operations::client::by_leader;
 use ketcd_operations::client::offsets::END;
+use ketcd_operations::client::records::{Acks, produce_request, version_max};
 use ketcd_operations::topic::in_sync::InSyncNeeds;
+use ketcd_perf::batch::Batch;
+use ketcd_perf::reader::PartitionReader;
 use ketcd_protocol::records::compression::Codec;
 use ketcd_security::authorizer::Operation;
 
 use super::{Report, with_key};
-use crate::client::by_leader;
-use crate::client::reader::PartitionReader;
-use crate::client::records::{produce_request, version_max};
-use crate::perf::batch::Batch;
 use crate::perf::setup;
 use crate::prelude::*;
-use crate::terminal::input::Acks;
 use crate::topic::delete::purge_deleted;
 
 /// Creates a topic, writes and reads one record with each of its leaders, and deletes the topic.

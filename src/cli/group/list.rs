@@ -1,6 +1,6 @@
 //! `ketcd group list`: ListGroups of every broker.
 
-use ketcd_operations::group::list::{ListedGroup, list};
+use ketcd_operations::group::list::list;
 
 use crate::prelude::*;
 

@@ -8,8 +8,6 @@ pub mod list;
 pub mod plan;
 pub mod seek;
 
-use ketcd_operations::group::{assignment, committed, group_id, members, share};
-
 use crate::prelude::*;
 
 commands! {

@@ -2,9 +2,9 @@
 
 use ketcd_operations::group::committed::Offsets;
 use ketcd_operations::group::members::describe;
-use ketcd_operations::group::seek::apply;
+use ketcd_operations::group::seek::{Move, apply};
 
-use super::plan::{Move, SeekTarget};
+use super::plan::SeekTarget;
 use crate::prelude::*;
 
 /// Options of `ketcd group seek`.

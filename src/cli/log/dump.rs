@@ -3,12 +3,12 @@
 use std::io::Write as _;
 use std::path::PathBuf;
 
+use ketcd_records::output::text_line;
 use ketcd_records::segments::dump::{DumpOptions, dump, dump_committed};
 use ketcd_records::segments::markers::Markers;
 
 use super::segments;
 use crate::prelude::*;
-use crate::terminal::output::text_line;
 
 /// Options of `ketcd log dump`.
 #[derive(Debug, clap::Args)]

@@ -11,7 +11,6 @@ pub mod verify;
 use std::path::{Path, PathBuf};
 
 use ketcd_base::sys::files::read;
-use ketcd_records::segments::index;
 
 use crate::prelude::*;
 

@@ -8,7 +8,6 @@ use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::read;
 use ketcd_log::{Hole, repair};
 use ketcd_records::segments::base_offset;
-use ketcd_records::segments::verify::walk_records;
 use ketcd_records::segments::verify::{Order, SegmentReport, VerifyOptions, segment};
 
 use super::segments;

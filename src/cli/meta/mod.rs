@@ -16,10 +16,10 @@ use ketcd_metadata::copy::{self, Copied, Purpose};
 use ketcd_metadata::inspect::{Entry, StoredCluster};
 use ketcd_metadata::keys::Keys;
 use ketcd_metadata::{ConnectionOptions, MetadataError};
+use ketcd_records::output::{json_line, text_line};
 
 use self::etcd::EtcdArgs;
 use super::prelude::*;
-use super::terminal::output::json_line;
 
 commands! {
     /// The commands of `ketcd meta`.
@@ -136,7 +136,7 @@ async fn watch(args: WatchArgs) -> Outcome {
                 json_line(entry, &mut out)?;
             } else {
                 let key = entry.key.strip_prefix(&prefix).unwrap_or(&entry.key);
-                output::text_line(format!("{}  {key}  {}", entry.mod_revision, value(entry)), &mut out)?;
+                text_line(format!("{}  {key}  {}", entry.mod_revision, value(entry)), &mut out)?;
             }
         }
         out.flush()?;

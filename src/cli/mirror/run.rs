@@ -154,8 +154,8 @@ impl Totals {
             count(self.partitions, "partition"),
             self.lag,
             count(usize::try_from(self.records).unwrap_or(usize::MAX), "record"),
-            output::bytes(self.bytes),
-            output::bytes(rate),
+            words::bytes(self.bytes),
+            words::bytes(rate),
         );
         for (partitions, state) in [(self.waiting, "waiting"), (self.stopped, "stopped")] {
             if partitions > 0 {

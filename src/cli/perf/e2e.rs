@@ -7,12 +7,13 @@ use ketcd_perf::baseline;
 use ketcd_perf::batch::Batch;
 use ketcd_perf::e2e::{IN_FLIGHT_MAX, receive};
 use ketcd_perf::pace::Schedule;
+use ketcd_perf::produce::PerfProducer;
 use ketcd_perf::reader::PartitionReader;
 use ketcd_perf::run::Run;
 use ketcd_protocol::records::compression::Codec;
 
 use super::leftovers::Leftovers;
-use super::produce::{PerfProducer, positive};
+use super::produce::positive;
 use super::report::measure;
 use super::setup::RunArgs;
 use crate::prelude::*;

@@ -8,8 +8,6 @@ pub mod report;
 pub mod setup;
 pub mod transactions;
 
-use ketcd_perf::{baseline, batch, pace, run};
-
 use crate::prelude::*;
 
 commands! {

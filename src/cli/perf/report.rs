@@ -3,8 +3,8 @@
 use futures_util::future::LocalBoxFuture;
 use ketcd_base::telemetry::process::Usage;
 use ketcd_client::requests::topics;
+use ketcd_perf::latencies::LatencySummary;
 use ketcd_perf::latencies::round;
-use ketcd_perf::latencies::{Latencies, LatencySummary};
 use ketcd_perf::run::{Measured, Plan, Run};
 use ketcd_perf::run::{Sample, Totals};
 

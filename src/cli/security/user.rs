@@ -5,7 +5,7 @@ use std::path::{Path, PathBuf};
 use ketcd_base::sys;
 use ketcd_base::types::random;
 use ketcd_client::requests::users;
-use ketcd_operations::user::{User, all};
+use ketcd_operations::user::all;
 use ketcd_security::password_in_first_line;
 
 use crate::prelude::*;

@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 use ketcd_base::types::TopicId;
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_client::requests::topics::{self, DELETES_BY_ID};
+use ketcd_operations::topic::deleted::deleted;
 use ketcd_operations::topic::usage::UsageQuery;
 
-use super::{strays, undelete};
+use super::strays;
 use crate::prelude::*;
 use crate::terminal::input::can_confirm;
 
@@ -68,7 +69,7 @@ pub async fn run(mut args: DeleteArgs) -> Outcome {
     let mut ids = args.ids;
     if args.now {
         // Apache Kafka has no such list.
-        let mut kept = undelete::deleted(&mut cluster).await.unwrap_or_default();
+        let mut kept = deleted(&mut cluster).await.unwrap_or_default();
         kept.retain(|topic| names.iter().any(|name| name == topic.name.as_str()) && !ids.contains(&topic.id));
         ids.extend(kept.iter().map(|topic| topic.id));
         for topic in kept {

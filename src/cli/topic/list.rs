@@ -1,7 +1,7 @@
 //! `ketcd topic list`: Metadata of all topics.
 
+use ketcd_operations::topic::list::list;
 use ketcd_operations::topic::list::{ListQuery, Retention};
-use ketcd_operations::topic::list::{ListedTopic, list};
 
 use super::usage::UsageArgs;
 use super::{mirror, undelete};

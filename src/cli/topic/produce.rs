@@ -7,14 +7,14 @@ use std::path::Path;
 use ketcd_base::sys::files::read;
 use ketcd_operations::client::records::Acks;
 use ketcd_protocol::records::compression::Codec;
+use ketcd_records::format::Pattern;
 use ketcd_records::produce::encoding::{Encoding, SchemaChoice};
 use ketcd_records::produce::input::LineFormat;
 use ketcd_records::produce::sender::Written;
 use ketcd_records::produce::{Producer, Sent, Settings, records};
-use ketcd_records::produce::{partitioner, sender};
 
 use super::consume::decoding::RegistryArgs;
-use super::consume::format::{Pattern, RecordFormat};
+use super::consume::format::RecordFormat;
 use super::meter::Meter;
 use crate::prelude::*;
 use crate::terminal::input::{acks, codec};

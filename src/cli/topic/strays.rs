@@ -6,9 +6,9 @@ use ketcd_base::types::TopicId;
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd_client::reports::{STRAYS, StrayLog};
 use ketcd_client::requests::topics::new_topic;
+use ketcd_operations::topic::deleted::deleted;
 
 use super::create::create;
-use super::undelete;
 use crate::prelude::*;
 
 /// Options of `ketcd topic strays`.
@@ -146,8 +146,7 @@ pub async fn adopt(args: AdoptArgs) -> Outcome {
     }
 
     let mut configs = args.configs;
-    let is_deleted =
-        undelete::deleted(&mut cluster).await.unwrap_or_default().iter().any(|topic| topic.id == args.id);
+    let is_deleted = deleted(&mut cluster).await.unwrap_or_default().iter().any(|topic| topic.id == args.id);
     // The logs do not tell how long their records were to be kept.
     for key in ["retention.ms", "retention.bytes"] {
         if !is_deleted && configs.iter().all(|(given, _)| given != key) {

@@ -7,8 +7,8 @@ use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
 use ketcd_broker::admin::undelete::UNCLEAN_CONFIG;
 use ketcd_client::reports::KeptLogs;
 use ketcd_client::requests::topics::new_topic;
+use ketcd_operations::topic::deleted::deleted;
 use ketcd_operations::topic::deleted::time;
-use ketcd_operations::topic::deleted::{deleted, logs_to_undelete};
 
 use super::create::create;
 use crate::prelude::*;

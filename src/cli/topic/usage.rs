@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
+use ketcd_operations::topic::usage::Usage;
 use ketcd_operations::topic::usage::UsageQuery;
-use ketcd_operations::topic::usage::{Usage, Usages};
 use serde_json::Value;
 
 use crate::prelude::*;

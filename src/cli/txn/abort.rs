@@ -3,8 +3,8 @@
 
 use ketcd_operations::client::coordinators::Kind;
 use ketcd_operations::client::records::producer_id_request;
+use ketcd_operations::txn::describe::describe;
 
-use super::describe::describe;
 use crate::prelude::*;
 
 /// Options of `ketcd txn abort`.

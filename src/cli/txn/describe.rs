@@ -1,7 +1,7 @@
 //! `ketcd txn describe`: DescribeTransactions.
 
 use ketcd_base::types::Clock;
-use ketcd_operations::txn::describe::{Described, describe};
+use ketcd_operations::txn::describe::describe;
 
 use crate::prelude::*;
 

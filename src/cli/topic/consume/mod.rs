@@ -13,12 +13,12 @@ use ketcd_base::types::Clock;
 use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::Isolation;
 use ketcd_operations::client::start::Start;
+use ketcd_records::format::Pattern;
 use ketcd_records::printer::{Decoding, Printer};
-use ketcd_records::reading;
 use ketcd_records::reading::TopicReader;
 
 use self::decoding::DecodeArgs;
-use self::format::{Pattern, RecordFormat};
+use self::format::RecordFormat;
 use self::idle::{IdleTimeout, Round};
 use self::leaderless::Leaderless;
 use self::member::Member;

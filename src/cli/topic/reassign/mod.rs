@@ -10,7 +10,7 @@ use ketcd_client::requests::configs::{self, Resource};
 use ketcd_client::requests::replicas::{self, Candidate, MIN_IN_SYNC, Unhealthy};
 use ketcd_client::requests::topics;
 use ketcd_operations::client::broker_ids;
-use running::running;
+use ketcd_operations::topic::reassignments::{add_sizes, running};
 
 use crate::prelude::*;
 
@@ -121,7 +121,7 @@ pub async fn run(args: ReassignArgs) -> Outcome {
         None if is_change => Ok(()),
         None => {
             let mut moving = running(&mut cluster, args.topic.as_deref()).await?;
-            running::add_sizes(&mut cluster, &mut moving).await?;
+            add_sizes(&mut cluster, &mut moving).await?;
             running::print(&moving, args.common.output)
         }
     }
@@ -218,7 +218,7 @@ async fn wait(cluster: &mut Cluster, topic: Option<&str>, limit: Option<Duration
         if moving.is_empty() {
             return Ok(());
         }
-        running::add_sizes(cluster, &mut moving).await?;
+        add_sizes(cluster, &mut moving).await?;
         progress.show(|| running::progress(&moving));
         let cause = format!("the replicas of {} are still moving", count(moving.len(), "partition"));
         Err(Error::new(ErrorKind::Temporary, cause)

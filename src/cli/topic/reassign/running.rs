@@ -1,6 +1,6 @@
 //! Shows the reassignments in progress, with the bytes that the new replicas have copied.
 
-use ketcd_operations::topic::reassignments::{Reassignment, add_sizes, running};
+use ketcd_operations::topic::reassignments::Reassignment;
 
 use crate::prelude::*;
 
