@@ -97,7 +97,11 @@ async fn describe(
         entries.extend(applied(context, &entity).into_iter().map(|(name, value)| read_only(name, value)));
     }
     for (question, key) in questions {
-        let report = question.answer(&context.broker, access, &resource.resource_name, key).await?;
+        let report = match question.answer(&context.broker, access, &resource.resource_name, key).await {
+            // A request for all keys still gets the settings.
+            Err(_) if named_keys(resource).is_empty() => continue,
+            report => report?,
+        };
         let documentation = request.include_documentation.then(|| text(REPORT_DOCUMENTATION));
         entries.push(read_only(key.to_owned(), report).with_documentation(documentation));
     }

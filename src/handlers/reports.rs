@@ -142,7 +142,7 @@ impl Question {
     /// Whether `key` of a resource requests this report.
     pub fn is_asked_by(&self, resource_type: i8, resource_name: &str, key: &str) -> bool {
         let is_its_resource = match self.scope {
-            Scope::Broker | Scope::Peer => resource_type == RESOURCE_BROKER && !resource_name.is_empty(),
+            Scope::Broker | Scope::Peer => resource_type == RESOURCE_BROKER && is_plain_id(resource_name),
             Scope::Topic | Scope::TopicWithAudit => resource_type == RESOURCE_TOPIC,
         };
         let has_argument = self.name.ends_with('.');
@@ -179,6 +179,12 @@ impl Question {
             }
         }
     }
+}
+
+/// Whether `name` is the id of a broker in its usual spelling. With other spellings, such as `01`, one
+/// request could have an expensive report computed many times.
+fn is_plain_id(name: &str) -> bool {
+    name.parse::<i32>().is_ok_and(|id| id.to_string() == name)
 }
 
 /// Fails if a request names another broker than `me`, which may have had the same address before.

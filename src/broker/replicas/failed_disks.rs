@@ -80,8 +80,9 @@ fn report(directories: &[Uuid]) {
 /// Lets the life of a replica observe it, if its log fails or has failed until now.
 pub(super) fn observe_if_failing(replicas: &Replicas, partition: &Partition) {
     let log = partition.log();
-    let has_failed = || partition.offline_state().is_some_and(|(reason, _)| reason.is_temporary());
-    if log.health() != LogHealth::Works || log.has_failed() || has_failed() {
+    let is_offline_for_its_disk =
+        || partition.offline_state().is_some_and(|(reason, _)| reason.is_temporary());
+    if log.health() != LogHealth::Works || log.has_failed() || is_offline_for_its_disk() {
         replicas.partition_events.to_observe.add(partition);
     }
 }

@@ -23,6 +23,9 @@ use crate::Broker;
 use crate::context::BrokerContext;
 use crate::context::partitions::PartitionId;
 
+/// The largest number of failing replicas that are observed at once. Elections run on the same thread.
+const OBSERVED_MAX: usize = 2_048;
+
 /// Something that waits for a disk, for another broker or for etcd.
 pub(crate) type Work = BoxFuture<'static, WorkDone>;
 
@@ -74,8 +77,10 @@ struct NotOpened {
 pub(crate) struct Lives {
     cx: Arc<BrokerContext>,
     replicas: Arc<Replicas>,
-    /// The replicas that fail, are being repaired, or wait for their removal. All others cost nothing here.
-    unsettled: BTreeMap<PartitionId, Replica>,
+    /// The replicas that fail or are being repaired. Those that work cost nothing here.
+    troubled: BTreeMap<PartitionId, Replica>,
+    /// The replicas that wait for their removal. Each image visits them.
+    unassigned: BTreeMap<PartitionId, Replica>,
     timers: BTreeSet<(Duration, PartitionId)>,
     /// When the log directories are next asked for their logs with holes.
     next_round: Duration,
@@ -93,7 +98,8 @@ impl Lives {
         Self {
             cx: Arc::clone(&broker.cx),
             replicas: Arc::clone(&broker.replicas),
-            unsettled: BTreeMap::new(),
+            troubled: BTreeMap::new(),
+            unassigned: BTreeMap::new(),
             timers: BTreeSet::new(),
             next_round: broker.cx.clock.elapsed(),
             not_opened: NotOpened::default(),
@@ -137,8 +143,8 @@ impl Lives {
         self.tell(replica, Event::Unassigned { used: partition.partition_epoch() });
     }
 
-    /// Handles the `changed` topics that `image` marks as deleted, and all logs on the disks that are not
-    /// open. `before` is the previously applied image.
+    /// Handles the `changed` topics that `image` marks as deleted. Then reports the logs of other topics that
+    /// are on the disks and not open. `before` is the previously applied image.
     pub fn delete_topics(
         &mut self,
         image: &Arc<ClusterImage>,
@@ -164,7 +170,10 @@ impl Lives {
             );
         }
         self.remover.resume_deletions(image, before);
+        self.report_unopened(image, unopened);
+    }
 
+    fn report_unopened(&mut self, image: &ClusterImage, unopened: BTreeMap<TopicId, Vec<TopicPartition>>) {
         let is_after_restore = self.cx.metadata.is_after_restore();
         for (topic, names) in unopened {
             for name in names {
@@ -182,8 +191,10 @@ impl Lives {
             .flat_map(|held| held.partitions())
             .map(|partition| self.take_hosted(partition))
             .collect();
-        let others = self.unsettled.extract_if((topic.id, i32::MIN)..=(topic.id, i32::MAX), |_, _| true);
-        logs.extend(others.map(|(_, replica)| replica).filter(|replica| replica.partition.is_some()));
+        for known in [&mut self.troubled, &mut self.unassigned] {
+            let others = known.extract_if((topic.id, i32::MIN)..=(topic.id, i32::MAX), |_, _| true);
+            logs.extend(others.map(|(_, replica)| replica).filter(|replica| replica.partition.is_some()));
+        }
         logs.extend(unopened.into_iter().map(|name| Replica::unopened((topic.id, name.partition), name)));
 
         let can_be_undone = image.undo(topic.id).is_some();
@@ -229,7 +240,7 @@ impl Lives {
             |_| true,
             |(topic, index)| Event::ImageApplied { at: image.at(topic, index), me },
         );
-        let closed = self.unsettled.values().filter(|it| it.life.is_unassigned() && it.partition.is_some());
+        let closed = self.unassigned.values().filter(|replica| replica.partition.is_some());
         self.remover.list_unused(closed.map(|replica| replica.name.clone()));
         self.work.extend(self.remover.take_work(image));
     }
@@ -243,10 +254,10 @@ impl Lives {
                 WorkDone::Job(partition, outcome) => self.finish_job(&partition, outcome),
                 WorkDone::Confirmation(topic, records, is_current) => {
                     for (index, epoch) in records {
-                        let Some(replica) = self.unsettled.remove(&(topic, index)) else { continue };
+                        let Some(replica) = self.unassigned.remove(&(topic, index)) else { continue };
                         self.tell(
                             replica,
-                            Event::Confirmed { at: image.at(topic, index), epoch, is_current },
+                            Event::EtcdAnswered { at: image.at(topic, index), epoch, is_current },
                         );
                     }
                 }
@@ -260,10 +271,10 @@ impl Lives {
 
     fn finish_job(&mut self, partition: &Arc<Partition>, outcome: Result<Outcome, String>) {
         // The replica may have been removed meanwhile, and another one may have its id.
-        let Some(mut replica) = self.take_unsettled(partition) else { return };
+        let Some(mut replica) = self.take_stored(partition) else { return };
         let outcome = outcome.unwrap_or_else(|cause| {
             repair::log_failure(partition, &cause, std::mem::replace(&mut replica.has_failed, true));
-            Outcome::Inconclusive
+            Outcome::LookAgain
         });
 
         let (image, config) = (self.cx.image(), partition.log().config());
@@ -282,8 +293,10 @@ impl Lives {
     /// Observes the hosted replicas that have asked for it, whose timers have fired, or that have holes.
     pub fn observe_due(&mut self) {
         let now = self.cx.clock.elapsed();
-        let mut due = self.replicas.partition_events.to_observe.take(usize::MAX);
-        while let Some(&(at, id)) = self.timers.first().filter(|(at, _)| *at <= now) {
+        let mut due = self.replicas.partition_events.to_observe.take(OBSERVED_MAX);
+        while let Some(&(at, id)) =
+            self.timers.first().filter(|(at, _)| *at <= now && due.len() < OBSERVED_MAX)
+        {
             self.timers.remove(&(at, id));
             due.extend(self.replicas.held(id));
         }
@@ -309,28 +322,38 @@ impl Lives {
         std::mem::take(&mut self.work)
     }
 
-    fn take_unsettled(&mut self, partition: &Arc<Partition>) -> Option<Replica> {
-        self.unsettled.get(&partition.id()).filter(|replica| replica.is_of(partition))?;
-        self.unsettled.remove(&partition.id())
+    /// Takes the stored state of the replica that has this partition.
+    fn take_stored(&mut self, partition: &Arc<Partition>) -> Option<Replica> {
+        let id = partition.id();
+        self.troubled.get(&id).or(self.unassigned.get(&id)).filter(|replica| replica.is_of(partition))?;
+        self.take(id)
+    }
+
+    fn take(&mut self, id: PartitionId) -> Option<Replica> {
+        self.troubled.remove(&id).or_else(|| self.unassigned.remove(&id))
     }
 
     fn take_hosted(&mut self, partition: &Arc<Partition>) -> Replica {
-        self.take_unsettled(partition).unwrap_or_else(|| Replica::hosted(partition))
+        self.take_stored(partition).unwrap_or_else(|| Replica::hosted(partition))
     }
 
     /// Takes the replica `id`. If its log is not open, that log has the name `name`.
     fn take_by_name(&mut self, id: PartitionId, name: TopicPartition) -> Replica {
-        match self.unsettled.remove(&id) {
+        match self.take(id) {
             Some(replica) if replica.partition.is_some() => replica,
             Some(replica) => Replica { name, ..replica },
             None => Replica::unopened(id, name),
         }
     }
 
+    /// Stores the state of a replica in place of any other with its id, unless it can be forgotten.
     fn put(&mut self, replica: Replica) {
-        if !replica.life.can_be_forgotten() {
-            self.unsettled.insert(replica.id, replica);
+        if replica.life.can_be_forgotten() {
+            return;
         }
+        self.take(replica.id);
+        let known = if replica.life.is_unassigned() { &mut self.unassigned } else { &mut self.troubled };
+        known.insert(replica.id, replica);
     }
 
     fn tell(&mut self, mut replica: Replica, event: Event<'_>) {
@@ -343,8 +366,7 @@ impl Lives {
         is_meant: impl Fn(TopicId) -> bool,
         event: impl Fn(PartitionId) -> Event<'a>,
     ) {
-        let meant =
-            self.unsettled.extract_if(.., |(topic, _), it| it.life.is_unassigned() && is_meant(*topic));
+        let meant = self.unassigned.extract_if(.., |(topic, _), _| is_meant(*topic));
         for (id, replica) in meant.collect::<Vec<_>>() {
             self.tell(replica, event(id));
         }

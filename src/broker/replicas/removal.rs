@@ -11,7 +11,7 @@ use ketcd_controller::housekeeping;
 use ketcd_log::{MAY_COME_BACK, RemovalReason, Unusable};
 use ketcd_metadata::DeletionStep;
 use ketcd_metadata::image::{ClusterImage, SelectedTopics, TopicImage};
-use ketcd_replication::lifecycle::StrayReason;
+use ketcd_replication::lifecycle::{self, StrayReason};
 
 use super::lives::{Replica, Work, WorkDone};
 use crate::Broker;
@@ -23,7 +23,7 @@ use crate::strays::StrayLogs;
 /// The pause before a failed request to etcd is sent again.
 const RETRY_AFTER: Duration = Duration::from_secs(1);
 
-/// The reason that is given for keeping a log as a stray after a restore of etcd.
+/// The reason that is given for keeping a log as a stray because of [`StrayReason::WentBack`].
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
 
 /// How long the broker waits before it reports [`MANY_REPORTS`] or more topic deletions to etcd. The request
@@ -54,7 +54,7 @@ pub(super) struct LogRemover {
     to_confirm: BTreeMap<TopicId, Vec<(i32, PartitionEpoch)>>,
     /// The number of pieces of work that wait for removals, by topic. A failed one stays in the count.
     unfinished: BTreeMap<TopicId, usize>,
-    /// The topics whose open logs are being renamed to strays after a restore of etcd.
+    /// The topics whose open logs are being renamed to strays because of [`StrayReason::WentBack`].
     being_renamed: BTreeSet<TopicId>,
     /// The topics that are marked as deleted in etcd.
     deleted: SelectedTopics,
@@ -124,7 +124,7 @@ impl LogRemover {
         self.begun.entry(topic).or_default().push((replica.name.clone(), renaming));
     }
 
-    /// Returns whether open logs of the topic are still being renamed after a restore of etcd.
+    /// Returns whether open logs of the topic are still being renamed because of [`StrayReason::WentBack`].
     pub fn is_renaming(&self, topic: TopicId) -> bool {
         self.being_renamed.contains(&topic)
     }
@@ -204,13 +204,10 @@ impl LogRemover {
         }
     }
 
-    /// Begins to delete the strays of a topic, if the deletion of that topic can no longer be undone.
+    /// Begins to delete the strays of a topic, if its deletion is final.
     fn delete_strays(&mut self, image: &ClusterImage, id: TopicId) {
-        let Some(topic) = image.topics.get(&id).filter(|topic| topic.deleting && image.undo(id).is_none())
-        else {
-            return;
-        };
-        let reason = RemovalReason::TopicDeleted { revision: topic.mod_revision };
+        let Some(topic) = image.topics.get(&id) else { return };
+        let Some(reason) = lifecycle::reason_to_delete_strays(image, topic) else { return };
         for (index, deletion) in self.cx.log_dirs.delete_renamed(&reason, |_, stray| stray == Some(id)) {
             self.begun
                 .entry(id)

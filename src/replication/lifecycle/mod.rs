@@ -2,19 +2,20 @@
 //! does no I/O.
 //!
 //! A [`Life`] is the state of one replica on one broker. The broker tells it each [`Event`], and carries out
-//! the [`Action`]s that [`Life::step`] returns. A replica that simply works has the state [`Life::hosted`],
-//! and gets no event and no timer, so the broker need not store that state.
+//! the [`Action`]s that [`Life::step`] returns. A replica that simply works has the state [`Life::hosted`].
+//! The broker need not store that state, and runs no timer for it.
 //!
-//! ```text
-//!            Assigned, Opened                 Unassigned                  Confirmed
-//! Unopened ------------------> Hosted --------------------> Unassigned ---------------> Removed
-//!     |                        |  ^  <--------------------      ^
-//!     |               Observed |  | Finished   Assigned         |
-//!     |                        v  |                             |
-//!     |                  offline, in repair                     |
-//!     +---------------------------------------------------------+
-//!                               FoundOnDisk
-//! ```
+//! | place | event | next place |
+//! |---|---|---|
+//! | Unopened | `Assigned` | Opening, unless the log cannot be found now |
+//! | Unopened | `FoundOnDisk`, with a record that lists only other brokers | Unassigned |
+//! | Opening | `Opened`; `NotOpened` | Hosted; Unopened |
+//! | Hosted | `Observed`, `Finished` | Hosted: the replica goes offline, is repaired, and comes back |
+//! | Hosted | `Unassigned` | Unassigned |
+//! | Unassigned | `Assigned` | Hosted, with the same log |
+//! | Unassigned | `EtcdAnswered`, if etcd confirms the move | Removed: the log is deleted |
+//! | Unassigned | `EtcdRestored`, `TopicRenamed` | Removed: the log becomes a stray |
+//! | any | `TopicDeleted` | Removed: the log is deleted, or is a stray while the topic can be undeleted |
 //!
 //! | file | what it decides |
 //! |---|---|
@@ -25,7 +26,8 @@
 //! | `removal.rs` | when a log is deleted, and when it is kept as a stray |
 //!
 //! An offline replica leaves the ISR by a change of the partition record, which [`crate::offline`] computes.
-//! This module sees the result as the replica's [`Stage`].
+//! This module sees the result as the replica's [`Stage`]. A log that recovery finds damaged must not serve
+//! even one request, so its partition takes the replica offline at once, before this module observes it.
 //!
 //! # Example
 //!
@@ -58,6 +60,7 @@ use ketcd_metadata::image::ReplicaEntry;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 
 pub use self::opening::{Assignment, may_be_short_at_start};
+pub use self::removal::reason_to_delete_strays;
 use self::repair::Repair;
 pub use self::repair::{Agreement, Fault, Job, Outcome};
 use crate::election::ElectionRules;
@@ -120,7 +123,7 @@ pub enum Event<'a> {
     /// The broker has applied the roles of an image, which may show where an unassigned replica has moved.
     ImageApplied { at: PartitionRef<'a>, me: BrokerId },
     /// etcd has answered [`Action::Confirm`] for `epoch`, or has failed to. `at` is in the newest image.
-    Confirmed { at: PartitionRef<'a>, epoch: PartitionEpoch, is_current: bool },
+    EtcdAnswered { at: PartitionRef<'a>, epoch: PartitionEpoch, is_current: bool },
     /// The topic was marked as deleted at this revision of etcd.
     TopicDeleted { revision: i64, can_be_undone: bool },
     /// The topic has got another name, by a restore or by an undelete.
@@ -183,7 +186,7 @@ pub enum Action {
 
     /// End the replica's role for good, and keep its files.
     Close,
-    /// Ask etcd whether the partition record still has this epoch, and report [`Event::Confirmed`].
+    /// Ask etcd whether the partition record still has this epoch, and report [`Event::EtcdAnswered`].
     Confirm(PartitionEpoch),
     /// Delete the log. If it has missed `unclean_election`, keep the records that the winner may lack.
     Delete { reason: RemovalReason, unclean_election: Option<LeaderEpoch> },
@@ -196,7 +199,8 @@ pub enum Action {
 pub enum StrayReason {
     /// The deletion of its topic can still be undone.
     MayComeBack,
-    /// etcd went back to an earlier state, which does not prove that other brokers have the records.
+    /// etcd went back to an earlier state, or the topic has got another name. Nothing proves that other
+    /// brokers have the records.
     WentBack,
 }
 
@@ -226,7 +230,7 @@ impl Life {
             Event::Unassigned { used } => self.unassign(used),
             Event::FoundOnDisk { at, me, is_after_restore } => self.note_found(at, me, is_after_restore),
             Event::ImageApplied { at, me } => self.ask_whether_moved(at, me),
-            Event::Confirmed { at, epoch, is_current } => self.delete_if_confirmed(at, epoch, is_current),
+            Event::EtcdAnswered { at, epoch, is_current } => self.delete_if_confirmed(at, epoch, is_current),
             Event::TopicDeleted { revision, can_be_undone } => self.end_with_topic(revision, can_be_undone),
             Event::TopicRenamed => self.keep_unassigned(),
             Event::EtcdRestored => self.note_restore(),

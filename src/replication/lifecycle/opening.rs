@@ -32,7 +32,8 @@ pub struct Assignment<'a> {
     pub is_being_renamed: bool,
     /// Whether a log directory could not be opened, and no other one has the log.
     pub may_be_in_offline_dir: bool,
-    /// Whether [`may_be_short_at_start`] has held for the replica, and its log has not been compared yet.
+    /// Whether the log may have lost its end before this start ([`may_be_short_at_start`]), and has not been
+    /// compared with the committed offsets yet.
     pub may_be_short: bool,
 }
 
@@ -81,11 +82,14 @@ impl Life {
         let image = assignment.at.image;
         let is_from_backup = image.is_from_backup(topic, state);
         // A restore from the bucket begins on empty disks.
-        let is_given_up = is_from_backup && image.is_restored_from_bucket();
+        let starts_on_empty_disk = is_from_backup && image.is_restored_from_bucket();
         // A mirror gets its lost records again (rule M5).
         let may_be_short = assignment.may_be_short && !assignment.config.is_mirror && !is_from_backup;
         self.place = Place::Opening { may_be_short };
-        vec![Action::Open { config: Arc::clone(assignment.config), expects_files: was_here && !is_given_up }]
+        vec![Action::Open {
+            config: Arc::clone(assignment.config),
+            expects_files: was_here && !starts_on_empty_disk,
+        }]
     }
 
     pub(super) fn note_opened(&mut self, lacks_files: bool) -> Vec<Action> {
@@ -108,8 +112,8 @@ impl Life {
 /// log may be shorter than its consumers know it. No other replica could show that.
 ///
 /// That is so if the broker's disks may have lost data, for example because a volume was restored from a
-/// snapshot, and if an adoption has given the partition to this broker without a log. A killed process loses
-/// no data. Its logs are not compared with committed offsets, because clients may commit any offset.
+/// snapshot. It is also so if an adoption has given the partition to this broker without a log. A killed
+/// process loses no data, so its logs are not compared with committed offsets, which clients may set at will.
 pub fn may_be_short_at_start(
     image: &ClusterImage,
     topic: &TopicImage,

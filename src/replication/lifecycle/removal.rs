@@ -3,7 +3,7 @@
 //!
 //! A log is deleted in only two cases:
 //!
-//! 1. Its topic is marked as deleted, and that can no longer be undone.
+//! 1. Its topic is marked as deleted, and that can no longer be undone. Until then the log is a stray.
 //! 2. A partition record assigns the partition only to other brokers, that record is newer than the last one
 //!    under which the log was used, and etcd has confirmed that it is still current. An image that has missed
 //!    a change could otherwise delete a replica that was assigned here again, and may be the only one in
@@ -20,7 +20,7 @@
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{BrokerId, PartitionEpoch};
 use ketcd_log::RemovalReason;
-use ketcd_metadata::image::PartitionImage;
+use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use ketcd_metadata::keys::Key;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 
@@ -32,7 +32,7 @@ impl Life {
             return Vec::new();
         }
         self.place = Place::Unassigned { used: Some(used), asked: None };
-        self.repair.forget_agreement();
+        self.repair.void_agreement();
         vec![Action::Close]
     }
 
@@ -131,6 +131,12 @@ impl Life {
     const fn has_open_log(&self) -> bool {
         matches!(self.place, Place::Hosted | Place::Unassigned { used: Some(_), .. })
     }
+}
+
+/// Returns why the strays of a topic must be deleted, or `None` unless the topic's deletion is final.
+pub fn reason_to_delete_strays(image: &ClusterImage, topic: &TopicImage) -> Option<RemovalReason> {
+    let is_final = topic.deleting && image.undo(topic.id).is_none();
+    is_final.then_some(RemovalReason::TopicDeleted { revision: topic.mod_revision })
 }
 
 /// Returns the partition record, or `None` if it is missing or unreadable. For an unreadable record, the

@@ -62,8 +62,9 @@ pub enum Job {
 /// How a [`Job`] has ended.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// The job has failed, or has nothing to report. The repair goes on after a pause.
-    Inconclusive,
+    /// The job has failed, or its effect shows only in the replica's condition. The repair goes on after a
+    /// pause.
+    LookAgain,
     StartChecked {
         from: Offset,
     },
@@ -87,6 +88,9 @@ pub enum Outcome {
 pub(super) struct Repair {
     activity: Activity,
     agreement: Option<Agreement>,
+    /// Whether the replica was unassigned since the agreement. That agreement then allows no cut, but may
+    /// still be all that remembers the fault.
+    is_agreement_void: bool,
     /// The segment before this offset has been checked for holes. A repair may wait for days, and must not
     /// read that segment again each second.
     checked_before: Option<Offset>,
@@ -133,10 +137,11 @@ impl Condition<'_> {
 
 impl Repair {
     /// The state of a replica that needs no repair.
-    pub const NONE: Self = Self { activity: Activity::None, agreement: None, checked_before: None };
+    pub const NONE: Self =
+        Self { activity: Activity::None, agreement: None, is_agreement_void: false, checked_before: None };
 
-    pub const fn forget_agreement(&mut self) {
-        self.agreement = None;
+    pub const fn void_agreement(&mut self) {
+        self.is_agreement_void = self.agreement.is_some();
     }
 
     pub const fn paused_until(&self) -> Option<Duration> {
@@ -216,7 +221,7 @@ impl Repair {
             }
             Outcome::StaysClosed => self.go_offline(Cause::HoleInClosedLog, now),
             _ if !is_hosted => self.pause(stage, now),
-            Outcome::Inconclusive => self.pause(stage, now),
+            Outcome::LookAgain => self.pause(stage, now),
             Outcome::StartChecked { from } => {
                 self.checked_before = Some(from);
                 match condition.fault {
@@ -224,7 +229,8 @@ impl Repair {
                     _ => self.pause(stage, now),
                 }
             }
-            // The leader has asked its own image the same question, but that image may be older.
+            // The leader has also checked that writes can go on without this replica, but its image may be
+            // older.
             Outcome::Agreed(agreement)
                 if agreement.fault.cause.leaves_log_open() && condition.is_needed_for_writes() =>
             {
@@ -232,6 +238,7 @@ impl Repair {
             }
             Outcome::Agreed(agreement) => {
                 self.agreement = Some(agreement);
+                self.is_agreement_void = false;
                 self.take_step(condition, now)
             }
             Outcome::LossStored { skip_to } if stage == Some(Stage::LastCopy) => {
@@ -256,7 +263,7 @@ impl Repair {
 
     /// Returns the offset at which the current leader has agreed to a cut, if that cut removes `fault`.
     fn agreed_from(&self, fault: Fault, condition: &Condition<'_>) -> Option<Offset> {
-        let Agreement { fault: agreed, leader } = self.agreement?;
+        let Agreement { fault: agreed, leader } = self.agreement.filter(|_| !self.is_agreement_void)?;
         (condition.other_leader() == Some(leader) && agreed.from <= fault.from).then_some(agreed.from)
     }
 

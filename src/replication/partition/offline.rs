@@ -36,9 +36,9 @@ impl Partition {
     /// again, so the damaged files must stay until [`Stage::Replaceable`].
     ///
     /// The returned receiver shows the [`Stage`] of the removal. At [`Stage::Replaceable`] another replica
-    /// leads. The caller may then repair the log, for example by truncating it before the damage, and call
-    /// [`Partition::rejoin`]. Any stage can follow any other: the last copy becomes replaceable as soon as
-    /// another replica leads.
+    /// leads, so the replica's [life](crate::lifecycle) may repair the log, and then lets it
+    /// [rejoin](Partition::rejoin). Any stage can follow any other: the last copy becomes replaceable as
+    /// soon as another replica leads.
     ///
     /// If the replica is already offline, this call can only replace a temporary reason by a reason that
     /// needs a repair.

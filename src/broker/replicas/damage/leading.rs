@@ -23,11 +23,11 @@ impl Replicas {
     /// tried again. Without etcd, a leader could do nothing with their answers.
     pub(super) async fn compare_holes(&self, partition: &Partition) -> Outcome {
         if partition.log().retry_bad_files().await.is_err() || !self.cx.is_etcd_reachable() {
-            return Outcome::Inconclusive;
+            return Outcome::LookAgain;
         }
 
         let own = known_holes(partition.log());
-        let Some(last) = own.holes.last() else { return Outcome::Inconclusive };
+        let Some(last) = own.holes.last() else { return Outcome::LookAgain };
         let others = self.holes_of_others(partition, last).await;
         Outcome::Compared { own, others }
     }
@@ -35,7 +35,7 @@ impl Replicas {
     pub(super) async fn hand_over(&self, partition: &Partition, change: PartitionChange) -> Outcome {
         let outcomes = self.cx.metadata.change_partitions(vec![change]).await;
         debug!(partition = %partition.name(), ?outcomes, "a leader with damaged records hands over");
-        Outcome::Inconclusive
+        Outcome::LookAgain
     }
 
     /// Raises the log start offset past the oldest segments, whose files no replica has.
@@ -43,7 +43,7 @@ impl Replicas {
         let log = partition.log();
         let missing = Missing { from: log.log_start_offset(), to: first };
         if missing.is_empty() || !log.has_current_settings().await {
-            return Outcome::Inconclusive;
+            return Outcome::LookAgain;
         }
 
         // ORDER: the loss is stored first, because the log no longer shows it once the log start offset has
@@ -65,7 +65,7 @@ impl Replicas {
                 )
             }
         }
-        Outcome::Inconclusive
+        Outcome::LookAgain
     }
 
     /// Gives up the damaged records within `offsets` at the request of the operator `who`, so that consumers

@@ -1,5 +1,5 @@
-//! Repairs replicas with damaged or missing records, and reports records that no replica has (rule S9).
-//! [`ketcd_replication::lifecycle`] decides each step.
+//! The jobs that repair replicas with damaged or missing records, and the report of records that no replica
+//! has (rule S9). [`ketcd_replication::lifecycle`] decides which job runs.
 //!
 //! A *hole* is a range of a log that is damaged or whose file is missing. A replica with a hole in its open
 //! log keeps its files, stays in the ISR and serves its other records. If it leads, it hands the leadership

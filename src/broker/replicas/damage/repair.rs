@@ -75,7 +75,7 @@ impl Replicas {
             Job::CheckStart { from, reads_previous } => check_start(partition, from, reads_previous).await,
             Job::AskLeader(agreement) => {
                 let agrees = self.leader_serves(agreement.leader, partition, agreement.fault.from).await;
-                if agrees { Outcome::Agreed(agreement) } else { Outcome::Inconclusive }
+                if agrees { Outcome::Agreed(agreement) } else { Outcome::LookAgain }
             }
             Job::Cut(fault) => self.cut(partition, fault).await?,
             Job::StoreLoss { missing, asks_groups } => self.store_loss(partition, missing, asks_groups).await,
@@ -127,7 +127,7 @@ async fn check_start(partition: &Partition, from: Offset, reads_previous: bool) 
     let log = partition.log();
     let is_checked = log.retry_bad_files().await.is_ok()
         && (!reads_previous || log.check_offsets(from.get() - 1..from.get()).await.is_ok());
-    if is_checked { Outcome::StartChecked { from } } else { Outcome::Inconclusive }
+    if is_checked { Outcome::StartChecked { from } } else { Outcome::LookAgain }
 }
 
 async fn give_up_end(partition: &Partition, skip_to: Option<Offset>) -> Result<Outcome, Unusable> {
@@ -146,7 +146,7 @@ async fn recheck(partition: &Partition, hole: Option<Offset>) -> Outcome {
         // The log itself notes the hole that this finds.
         let _ = log.check_offsets(hole.get()..hole.get() + 1).await;
     }
-    Outcome::Inconclusive
+    Outcome::LookAgain
 }
 
 fn log_cut(partition: &Partition, cause: Cause) {

@@ -23,7 +23,7 @@ fn apply(life: &mut Life, world: &World) -> Vec<Action> {
 }
 
 fn confirm(life: &mut Life, world: &World, epoch: PartitionEpoch, is_current: bool) -> Vec<Action> {
-    life.step(Event::Confirmed { at: world.image.at(topic(), 0), epoch, is_current }, NOW)
+    life.step(Event::EtcdAnswered { at: world.image.at(topic(), 0), epoch, is_current }, NOW)
 }
 
 fn find(life: &mut Life, world: &World, partition: i32, is_after_restore: bool) -> Vec<Action> {

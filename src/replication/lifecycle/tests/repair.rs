@@ -145,7 +145,7 @@ fn follower_stays_online_while_writes_need_it() {
 #[test]
 fn follower_without_an_agreement_asks_once_a_second_and_reads_no_segment_twice() {
     let mut case = Case::asking();
-    assert_eq!(case.finish(Outcome::Inconclusive), [LATER]);
+    assert_eq!(case.finish(Outcome::LookAgain), [LATER]);
     assert_eq!(case.observe(), []);
     case.now += PACE;
     assert_eq!(case.observe(), [Action::Run(Job::CheckStart { from: at(40), reads_previous: false })]);
@@ -156,9 +156,22 @@ fn failed_cut_is_repeated_although_the_log_has_forgotten_its_hole() {
     let mut case = Case::replaceable();
     case.observe();
     case.fault = None;
-    case.finish(Outcome::Inconclusive);
+    case.finish(Outcome::LookAgain);
     case.now += PACE;
     assert_eq!(case.observe(), [Action::Run(Job::Cut(hole()))]);
+}
+
+#[test]
+fn replica_that_returns_after_a_failed_cut_comes_back_online() {
+    let mut case = Case::replaceable();
+    case.observe();
+    case.fault = None;
+    case.finish(Outcome::LookAgain);
+    case.life.step(Event::Unassigned { used: PartitionEpoch(0) }, NOW);
+    case.life.step(Event::Assigned(assignment(&case.world, &Arc::default())), NOW);
+
+    case.now += PACE;
+    assert_eq!(case.observe(), [Action::Rejoin, Action::Run(Job::Recheck { hole: Some(at(40)) })]);
 }
 
 #[test]
