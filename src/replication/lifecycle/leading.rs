@@ -21,8 +21,9 @@ pub(super) fn decide(condition: &Condition<'_>, own: &ReplicaHoles, others: &Oth
     // An operator has probably deleted the oldest files to free space. A topic that is only compacted still
     // needs its old records, and the bucket may have those of a tiered topic.
     let may_skip = condition.leads && condition.config.cleanup_delete && !condition.is_tiered;
-    let first = holes::first_with_file(own, others).and_then(Offset::new)?;
-    may_skip.then_some(Job::SkipMissingFiles { first })
+    let first = holes::first_with_file(own, others)?;
+    let lacks_oldest_files = own.holes.first().is_some_and(|hole| hole.start < first);
+    (may_skip && lacks_oldest_files).then_some(Job::SkipMissingFiles { first: Offset::new(first)? })
 }
 
 /// Returns the change that gives the leadership to the best replica that can take it. A draining broker takes
