@@ -11,8 +11,8 @@
 //!
 //! The commands that talk to a broker use the plain Kafka protocol, so they work with any Kafka broker. This
 //! crate has their options and their output. The requests that they share with the web UI are in
-//! [`ketcd_operations`]. Loops over records are in [`ketcd_records`], [`ketcd_perf`] and [`ketcd_mirror`], because
-//! a release build does not optimise this crate. The steps of an adoption are in [`ketcd_adoption`].
+//! [`ketcd_operations`]. Loops over records are in [`ketcd_records`], [`ketcd_perf`] and [`ketcd_mirror`],
+//! because a release build does not optimise this crate. The steps of an adoption are in [`ketcd_adoption`].
 //!
 //! Begin reading at [`args`], which lists the commands. Then read [`exit`], and [`client`], which has the
 //! options with which a command reaches its cluster.

@@ -16,8 +16,9 @@ use super::messages::offset_fetch_request::OffsetFetchRequestGroup;
 use super::messages::{
     ApiVersionsRequest, BrokerId, ListGroupsRequest, ListOffsetsRequest, MetadataRequest, OffsetFetchRequest,
 };
-use super::reports::{LINK, LinkProbe, LinkReport, ReportError};
+use super::reports::{LINK, LinkProbe, LinkReport};
 use super::requests::configs::Resource;
+use super::requests::reports::ReportError;
 use super::requests::topic_name;
 use super::{BrokerConn, ClientError};
 

@@ -82,7 +82,8 @@ enum Scope {
     Peer,
     /// A topic, for a user with DescribeConfigs on it.
     Topic,
-    /// A topic, for a user with DescribeConfigs on it and on the cluster. The audit trail names other clients.
+    /// A topic, for a user with DescribeConfigs on it and on the cluster. The audit trail names other
+    /// clients.
     TopicWithAudit,
 }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::path::Path;
 
 use ketcd_client::ClientError;
-use ketcd_client::reports::ReportError;
+use ketcd_client::requests::reports::ReportError;
 use ketcd_client::requests::{self, AdminError};
 use ketcd_protocol::error::ErrorCode;
 

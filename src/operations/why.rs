@@ -1,7 +1,8 @@
 //! The state of a partition and why it changed last, as a broker tells it.
 
-use ketcd_client::reports::{PartitionReport, ReportError, WHY};
+use ketcd_client::reports::{PartitionReport, WHY};
 use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::reports::ReportError;
 
 use super::prelude::*;
 

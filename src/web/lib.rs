@@ -1,8 +1,8 @@
 //! The web UI, which a broker serves on its admin port.
 //!
-//! [`router`] returns the routes of the UI. They get their answers from [`ketcd_operations`], as the commands do,
-//! so they return the same JSON that the commands print. An error becomes an [`HttpFailure`], with an HTTP
-//! status for each kind of error.
+//! [`router`] returns the routes of the UI. They get their answers from [`ketcd_operations`], as the commands
+//! do, so they return the same JSON that the commands print. An error becomes an [`HttpFailure`], with an
+//! HTTP status for each kind of error.
 //!
 //! | module | subject |
 //! |---|---|

@@ -313,7 +313,7 @@ fn no_path_repeats_a_name() {
         let names = source.module();
         source.path.starts_with("src/") && BTreeSet::from_iter(&names).len() < names.len()
     };
-    assert!(repeats(&&snippet("src/operations/client/admin.rs", "")));
+    assert!(repeats(&&snippet("src/operations/client/operations.rs", "")));
     assert_tidy(all_sources().iter().filter(repeats).map(|source| source.path.clone()).collect());
 }
 

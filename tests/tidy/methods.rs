@@ -9,7 +9,7 @@ use crate::source::Source;
 use crate::{all_sources, assert_tidy, snippet};
 
 /// The number of methods of the largest type. Lower it when that type shrinks, and never raise it.
-const METHODS_MAX: usize = 198;
+const METHODS_MAX: usize = 196;
 
 /// Returns the number of methods of each type of the product, by names such as `log::Log`.
 fn counts(sources: &[Source]) -> BTreeMap<String, usize> {

@@ -5,8 +5,9 @@
 
 use futures_util::future::join_all;
 use ketcd_base::types::BrokerId;
-use ketcd_client::reports::{Argument, Report, ReportError};
+use ketcd_client::reports::{Argument, Report};
 use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::reports::ReportError;
 use ketcd_client::{BrokerConn, ClientError};
 use serde::de::DeserializeOwned;
 

@@ -1,5 +1,5 @@
-//! Carries out what the [`Life`] of each replica decides: opens logs, takes replicas offline, runs the jobs of
-//! repairs, and removes logs. This file decides nothing.
+//! Carries out what the [`Life`] of each replica decides: opens logs, takes replicas offline, runs the jobs
+//! of repairs, and removes logs. This file decides nothing.
 //!
 //! The task that applies images owns the [`Lives`]. Their methods never wait. What waits for a disk, a broker
 //! or etcd becomes [`Work`], which that task runs, and whose result it passes to [`Lives::finish`].

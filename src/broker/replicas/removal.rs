@@ -240,7 +240,10 @@ fn await_removals(topic: TopicId, removals: Vec<Removal>) -> Work {
         let mut all = true;
         for (partition, removal) in removals {
             if let Err(cause) = removal.await {
-                error!(%partition, %cause, "cannot delete the log of a replica that this broker no longer hosts");
+                error!(
+                    %partition, %cause,
+                    "cannot delete the log of a replica that this broker no longer hosts"
+                );
                 all = false;
             }
         }

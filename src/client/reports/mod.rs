@@ -27,7 +27,7 @@
 //! know, and a broker omits an entry that it does not know. So give each new field a default, and expect that
 //! an entry may be missing. For any other change, add a new entry and keep serving the old entry.
 
-mod channel;
+mod entry;
 mod problems;
 mod repairs;
 
@@ -40,7 +40,7 @@ use ketcd_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
-pub use self::channel::{Argument, JsonArgument, Report, ReportError};
+pub use self::entry::{Argument, JsonArgument, Report};
 pub use self::problems::{Message, Problem, ProblemKind, Severity};
 
 /// The broker's problems that are failures. A reader must expect kinds that it does not know.

@@ -16,10 +16,11 @@ pub use ketcd_protocol::messages::produce::{COPY_TAG, CopiedFrom};
 use serde::{Deserialize, Serialize};
 
 use super::configs::{self, Resource};
+use super::reports::ReportError;
 use super::{AdminError, text};
 use crate::messages::IncrementalAlterConfigsRequest;
 use crate::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
-use crate::reports::{MIRROR, PROMOTED, ReportError};
+use crate::reports::{MIRROR, PROMOTED};
 use crate::{BrokerConn, ClientError};
 
 /// The setting of a new topic whose value is its [`MirrorMark`] in JSON. It is not stored as a setting.

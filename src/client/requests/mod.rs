@@ -7,6 +7,7 @@ pub mod configs;
 pub mod mirrors;
 pub mod quotas;
 pub mod replicas;
+pub mod reports;
 pub mod topics;
 pub mod users;
 

@@ -7,11 +7,12 @@ use ketcd_base::types::Location;
 use serde::de::DeserializeOwned;
 
 use super::configs::Resource;
+use super::reports::ReportError;
 use super::{AdminError, topic_name};
 use crate::BrokerConn;
 use crate::messages::metadata_request::MetadataRequestTopic;
 use crate::messages::{DescribeConfigsRequest, MetadataRequest, MetadataResponse};
-use crate::reports::{DAMAGED, NODES, OFFLINE_BROKERS, Report, ReportError};
+use crate::reports::{DAMAGED, NODES, OFFLINE_BROKERS, Report};
 
 pub const MIN_IN_SYNC: &str = "min.insync.replicas";
 

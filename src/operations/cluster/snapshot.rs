@@ -5,11 +5,10 @@ use std::time::Duration;
 
 use ketcd_client::BrokerConn;
 use ketcd_client::messages::metadata_response::MetadataResponseBroker;
-use ketcd_client::reports::{
-    DeletedTopic, PROBLEMS, Problem, ProblemKind, Report, ReportError, Status, WARNINGS,
-};
+use ketcd_client::reports::{DeletedTopic, PROBLEMS, Problem, ProblemKind, Report, Status, WARNINGS};
 use ketcd_client::requests::AdminError;
 use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::reports::ReportError;
 use ketcd_security::authorizer::ResourceType;
 use serde::Deserialize;
 use serde::de::IgnoredAny;

@@ -2,8 +2,9 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_client::reports::{ReportError, STATUS, Sample, Status};
+use ketcd_client::reports::{STATUS, Sample, Status};
 use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::reports::ReportError;
 
 use crate::prelude::*;
 

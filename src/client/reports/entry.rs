@@ -1,4 +1,4 @@
-//! How a report is requested and read: its name with its argument, and the reasons why it can be missing.
+//! The form of a report on the wire: the name of its entry with its argument, and its value.
 
 use std::marker::PhantomData;
 
@@ -7,9 +7,6 @@ use serde::Serialize;
 use serde::de::DeserializeOwned;
 
 use super::{HolesQuestion, LinkProbe};
-use crate::requests::AdminError;
-use crate::requests::configs::{ConfigValue, Resource, describe_one};
-use crate::{BrokerConn, ClientError};
 
 /// A question that a broker answers: the name of an entry of DescribeConfigs, bound to the type `T` of its
 /// value and to the type `A` of its argument.
@@ -19,19 +16,6 @@ pub struct Report<T, A = ()> {
     /// follows it.
     pub name: &'static str,
     types: PhantomData<fn(A) -> T>,
-}
-
-/// Why a broker has not given a report. None of these means that the report is empty.
-#[derive(Debug, thiserror::Error)]
-pub enum ReportError {
-    /// The broker has not responded, or has refused the request.
-    #[error(transparent)]
-    Failed(#[from] AdminError),
-    /// The broker does not know the report, for example because it is Apache Kafka.
-    #[error("the broker does not report {0}")]
-    NotSupported(&'static str),
-    #[error("the report {0} has an unknown format: {1}")]
-    Unreadable(&'static str, serde_json::Error),
 }
 
 impl<T, A: Argument> Report<T, A> {
@@ -65,45 +49,8 @@ impl<T: Serialize, A> Report<T, A> {
 
 impl<T: DeserializeOwned, A> Report<T, A> {
     /// Reads the value of the entry.
-    pub fn decode(&self, json: &str) -> Result<T, ReportError> {
-        serde_json::from_str(json).map_err(|error| ReportError::Unreadable(self.name, error))
-    }
-
-    /// Reads this report from the response to a request for only this report.
-    pub fn read_from(&self, entries: &[ConfigValue]) -> Result<T, ReportError> {
-        let entry = entries.iter().find(|entry| entry.key.starts_with(self.name));
-        self.decode(entry.and_then(|entry| entry.value.as_ref()).ok_or(ReportError::NotSupported(self.name))?)
-    }
-}
-
-impl BrokerConn {
-    /// Asks this broker for a report about `subject`, which is this broker itself or a topic.
-    pub async fn report<T: DeserializeOwned, A: Argument>(
-        &mut self,
-        subject: &Resource,
-        report: &Report<T, A>,
-        argument: &A,
-    ) -> Result<T, ReportError> {
-        report.read_from(&describe_one(self, subject, Some(&[&report.key(argument)])).await?)
-    }
-}
-
-impl ReportError {
-    /// Separates a request without a response from all other outcomes, after which the connection can be used
-    /// again.
-    pub fn unless_unanswered<T>(outcome: Result<T, Self>) -> Result<Result<T, Self>, ClientError> {
-        match outcome {
-            Err(Self::Failed(AdminError::BrokerConn(error))) => Err(error),
-            answered => Ok(answered),
-        }
-    }
-
-    /// Turns a report that the broker does not know into `None`, for commands that work with Apache Kafka.
-    pub fn if_supported<T>(outcome: Result<T, Self>) -> Result<Option<T>, Self> {
-        match outcome {
-            Err(Self::NotSupported(_)) => Ok(None),
-            outcome => outcome.map(Some),
-        }
+    pub fn decode(&self, json: &str) -> serde_json::Result<T> {
+        serde_json::from_str(json)
     }
 }
 
@@ -156,10 +103,8 @@ impl<A: JsonArgument> Argument for A {
 mod tests {
     use std::fmt::Debug;
 
-    use ketcd_config::ConfigSource;
-
     use super::*;
-    use crate::reports::{DRAIN_PREVIEW, HOLES, LOGS, PROMOTED, REMOVALS, STRAYS, WHY};
+    use crate::reports::{DRAIN_PREVIEW, HOLES, LOGS, REMOVALS, STRAYS, WHY};
 
     #[track_caller]
     fn assert_key<T, A: Argument + PartialEq + Debug>(report: &Report<T, A>, argument: A, key: &str) {
@@ -182,19 +127,5 @@ mod tests {
         let json =
             format!(r#"{{"asker":1,"offsets":{{"end":9,"start":5}},"partition":0,"topic_id":"{id}"}}"#);
         assert_key(&HOLES, question, &format!("ketcd.holes.{json}"));
-    }
-
-    #[test]
-    fn missing_and_unreadable_reports_are_errors() {
-        let entry = |value: &str| ConfigValue {
-            key: PROMOTED.name.to_owned(),
-            value: Some(value.to_owned()),
-            source: ConfigSource::Default,
-            read_only: true,
-            is_hidden: false,
-        };
-        assert!(matches!(PROMOTED.read_from(&[entry("true")]), Ok(true)));
-        assert!(matches!(PROMOTED.read_from(&[entry("[]")]), Err(ReportError::Unreadable(..))));
-        assert!(matches!(PROMOTED.read_from(&[]), Err(ReportError::NotSupported(_))));
     }
 }
