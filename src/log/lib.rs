@@ -86,7 +86,7 @@
 //! Other crates repair a damaged replica from the other replicas. The paths are below `src/`:
 //!
 //! - `replication/holes.rs` decides which replica leads, and whether any replica has the records.
-//! - `replication/repair.rs` decides each step of the repair, in one table (rules S9, F9).
+//! - `replication/lifecycle/` decides each step of the repair (rules S9, F9).
 //! - `broker/replicas/damage/` runs a task for each bad replica, which asks the leader, cuts the log and
 //!   rejoins the ISR. It also writes the file `ketcd-damage`.
 //! - `replication/partition/losses.rs` records what each replica has lost or may have lost. A loss is stored

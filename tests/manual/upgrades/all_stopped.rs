@@ -1,19 +1,19 @@
 //! A cluster of a release before the previous one is upgraded with a stop of all brokers.
 
 use harness::cluster::Options;
-use harness::load::group::{self, PARTITIONS, caught_up, commits_go_on};
+use harness::load::group::{self, PARTITIONS, commits_go_on};
 use harness::load::{Load, TOPIC, Workload};
-use harness::{Cluster, TIMEOUT, scenario};
+use harness::{Cluster, scenario};
 
-use super::{CURRENT, earlier};
+use super::{CURRENT, check_records, earlier};
 
 /// Ends each broker with `end` under load, and starts it with this version. The first one starts while the
 /// others still run the earlier release.
 async fn upgrade(end: fn(&mut Cluster, i32)) {
     let options = Options { program: Some(earlier()), ..Options::default() };
     let mut cluster = Cluster::start(options).await.expect("a cluster of the earlier release");
-    let mut load = Load::start(&cluster, Workload { partitions: PARTITIONS, ..Workload::default() }).await;
-    let mut members = group::members(&cluster, &load.history).expect("a consumer group");
+    let load = Load::start(&cluster, Workload { partitions: PARTITIONS, ..Workload::default() }).await;
+    let members = group::members(&cluster, &load.history).expect("a consumer group");
     commits_go_on(&load.history).await;
 
     end(&mut cluster, 1);
@@ -36,14 +36,7 @@ async fn upgrade(end: fn(&mut Cluster, i32)) {
     load.progress(&load.window("after the upgrade")).await;
     commits_go_on(&load.history).await;
 
-    load.senders_stop().await;
-    load.clients_stop().await;
-    caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()).await;
-    for member in &mut members {
-        member.tell("stop");
-        assert!(member.done("stop", TIMEOUT).await, "a member does not leave");
-    }
-    load.finish(&mut cluster).await;
+    check_records(cluster, load, members).await;
 }
 
 #[test]

@@ -2,7 +2,10 @@
 //! It runs [`all_stopped`] with those before the previous release, and the other tests with the previous
 //! release, to which they also go back.
 
-use harness::Broker;
+use harness::load::Load;
+use harness::load::agent::Agent;
+use harness::load::group::caught_up;
+use harness::{Broker, Cluster, TIMEOUT};
 
 mod all_stopped;
 mod first_level;
@@ -41,4 +44,16 @@ fn upgraded_broker() -> Broker {
     broker.start();
     restart(&mut broker, CURRENT);
     broker
+}
+
+/// Ends the load and the `members` of its consumer group, and checks that no record was lost.
+async fn check_records(mut cluster: Cluster, mut load: Load, mut members: Vec<Agent>) {
+    load.senders_stop().await;
+    load.clients_stop().await;
+    caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()).await;
+    for member in &mut members {
+        member.tell("stop");
+        assert!(member.done("stop", TIMEOUT).await, "a member does not leave");
+    }
+    load.finish(&mut cluster).await;
 }

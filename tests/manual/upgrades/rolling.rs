@@ -2,11 +2,11 @@
 
 use harness::cluster::Options;
 use harness::load::faults::{self, InjectedFaults};
-use harness::load::group::{self, PARTITIONS, caught_up, commits_go_on};
+use harness::load::group::{self, PARTITIONS, commits_go_on};
 use harness::load::{Load, TOPIC, Workload};
 use harness::{Cluster, TIMEOUT, scenario};
 
-use super::{CURRENT, earlier};
+use super::{CURRENT, check_records, earlier};
 
 /// Restarts the brokers one after the other with `program`.
 async fn roll(cluster: &mut Cluster, load: &Load, program: &str, count: &mut InjectedFaults) {
@@ -28,8 +28,8 @@ fn cluster_is_upgraded_and_downgraded_under_load() {
         let options = Options { program: Some(earlier.clone()), session_ttl: TIMEOUT, ..Options::default() };
         let mut cluster = Cluster::start(options).await.expect("a cluster of the earlier version");
         let work = Workload { partitions: PARTITIONS, ..Workload::default() };
-        let mut load = Load::start(&cluster, work).await;
-        let mut members = group::members(&cluster, &load.history).expect("a consumer group");
+        let load = Load::start(&cluster, work).await;
+        let members = group::members(&cluster, &load.history).expect("a consumer group");
         commits_go_on(&load.history).await;
         let mut count = InjectedFaults::default();
 
@@ -37,13 +37,6 @@ fn cluster_is_upgraded_and_downgraded_under_load() {
         roll(&mut cluster, &load, &earlier, &mut count).await;
         roll(&mut cluster, &load, CURRENT, &mut count).await;
 
-        load.senders_stop().await;
-        load.clients_stop().await;
-        caught_up(cluster.bootstraps(), load.history.clone(), load.leaders.clone()).await;
-        for member in &mut members {
-            member.tell("stop");
-            assert!(member.done("stop", TIMEOUT).await, "a member does not leave");
-        }
-        load.finish(&mut cluster).await;
+        check_records(cluster, load, members).await;
     });
 }
