@@ -269,7 +269,7 @@ fn everyday_commands_work_with_apache_kafka() {
     everyday_work(&server);
     for (words, input, why) in [
         ("apply -f - --prune --yes", "kind: ClusterSettings", "--prune is refused"),
-        ("topic undelete orders", "", "does not list deleted topics"),
+        ("topic undelete orders", "", "this needs a broker of ketcd"),
     ] {
         let (code, _, errors) = server.run(words, input);
         assert!(code == 1 && errors.contains(why), "{words}: {errors}");
