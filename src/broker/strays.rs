@@ -64,7 +64,7 @@ impl StraySearch {
 pub struct StrayLogs {
     cx: Arc<BrokerContext>,
     peers: Arc<Peers>,
-    /// Open logs that no partition of this broker uses: see [`super::replicas::removal`].
+    /// Open logs that no partition of this broker uses: see [`ketcd_replication::lifecycle`].
     pub(super) unused_logs: Mutex<Vec<TopicPartition>>,
     /// Held while the stray logs of all brokers are searched.
     search: tokio::sync::Mutex<()>,

@@ -42,7 +42,7 @@ pub(super) enum NextRequest {
     /// Its length has not arrived.
     Unknown,
     Arriving(Incoming),
-    /// It waits until [`Pipeline::admits`] accepts it.
+    /// It waits until the pipeline admits it.
     Arrived(Arrived),
 }
 
