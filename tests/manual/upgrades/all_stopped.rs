@@ -1,6 +1,6 @@
 //! A cluster of a release before the previous one is upgraded with a stop of all brokers.
 
-use harness::cluster::Options;
+use harness::cluster::{Options, SESSION_TTL};
 use harness::load::group::{self, PARTITIONS, commits_go_on};
 use harness::load::{Load, TOPIC, Workload};
 use harness::{Cluster, scenario};
@@ -10,7 +10,8 @@ use super::{CURRENT, check_records, earlier};
 /// Ends each broker with `end` under load, and starts it with this version. The first one starts while the
 /// others still run the earlier release.
 async fn upgrade(end: fn(&mut Cluster, i32)) {
-    let options = Options { program: Some(earlier()), ..Options::default() };
+    // The registration of the last broker that is killed ends only with its lease.
+    let options = Options { program: Some(earlier()), session_ttl: SESSION_TTL, ..Options::default() };
     let mut cluster = Cluster::start(options).await.expect("a cluster of the earlier release");
     let load = Load::start(&cluster, Workload { partitions: PARTITIONS, ..Workload::default() }).await;
     let members = group::members(&cluster, &load.history).expect("a consumer group");
