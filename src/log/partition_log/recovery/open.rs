@@ -99,7 +99,9 @@ impl Writing<'_, WriterState> {
         // A log that begins again is without segments for a moment, and then has their renamed files.
         let was_emptied = on_disk.is_some_and(|on_disk| !on_disk.left_behind.is_empty());
         let is_young = log.log_dir().young_logs.lock().contains(log.partition(), log.topic_id());
-        if matches!(closed, Closed::Unclean) && is_young && !was_emptied {
+        // A trim stores the log start offset at once, so it may have overtaken the other checkpoints.
+        let was_trimmed = on_disk.is_none() && start.get() > 0;
+        if matches!(closed, Closed::Unclean) && (is_young || was_trimmed) && !was_emptied {
             return Err(Unusable::EndMissing { end: start, known: start });
         }
         Ok(())

@@ -309,3 +309,28 @@ fn cleaner_lets_no_aborted_record_replace_a_value_after_the_loss_of_a_txnindex()
     clean(&fixture);
     assert_eq!(texts(&log), ["0 k=committed"]);
 }
+
+/// The checkpoint of the high watermarks shows no record beyond the log start offset, and the log is not
+/// young.
+#[test]
+fn trimmed_log_whose_folder_is_gone_after_a_kill_lacks_its_end() {
+    let mut fixture = registered();
+    let log = fixture.log(config());
+    append_ok(&log, batch(1, &[b"trimmed"]));
+    commit_all(&log);
+    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
+    drop(log);
+    fixture.close();
+
+    fixture.open().registered().unwrap();
+    let log = fixture.log(config());
+    append_ok(&log, batch(2, &[b"lost"]));
+    let folder = log.path();
+    drop(log);
+    fixture.crash();
+    fs::remove_dir_all(folder).unwrap();
+
+    fixture.open();
+    let error = fixture.log(config()).ready().wait_blocking().unwrap_err();
+    assert!(matches!(error, crate::Unusable::EndMissing { .. }), "{error}");
+}
