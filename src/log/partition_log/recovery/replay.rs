@@ -24,6 +24,7 @@
 
 use std::collections::BTreeSet;
 use std::io::{self, ErrorKind};
+use std::ops::Range;
 use std::sync::Arc;
 
 use ketcd_base::sys::files::small_file::if_present;
@@ -261,6 +262,7 @@ fn load_snapshot(log: &Log, on_disk: &DirectoryFiles, rows: &Rows, end: i64) -> 
             log.location().remove_snapshot(at)?;
         } else if loaded.is_none() {
             loaded = snapshot::decode(&log.location().read_derived(SegmentFile::Snapshot, at)?)
+                .filter(|producers| !may_lack_marker(producers, at..end, rows))
                 .map(|producers| (at, producers));
             keep_or_remove(log, &mut points, at, loaded.is_some())?;
         } else if on_disk.bases.binary_search(&at).is_err() {
@@ -276,6 +278,13 @@ fn load_snapshot(log: &Log, on_disk: &DirectoryFiles, rows: &Rows, end: i64) -> 
 
     log.list.set_points(points, log.recovery_point().get(), log_dir.clock.elapsed());
     Ok(loaded.unwrap_or_default())
+}
+
+/// Whether a transaction is open in the snapshot with these `producers`, and compaction may have removed its
+/// marker from the offsets that are `replayed` after that snapshot. The transaction would stay open forever.
+fn may_lack_marker(producers: &Producers, replayed: Range<i64>, rows: &Rows) -> bool {
+    rows.notes.removed_end.is_some_and(|removed_end| replayed.start < removed_end.min(replayed.end))
+        && producers.iter().any(|(_, state)| state.transaction_start.is_some())
 }
 
 fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: bool) -> io::Result<()> {

@@ -131,3 +131,29 @@ fn last_batch_of_an_aborted_producer_is_kept_empty() {
     assert_eq!(all, [(1, 0), (2, 1), (3, 1)]);
     assert!(batches(&log)[0].0.is_transactional());
 }
+
+/// The truncation rebuilds the producer state. The snapshot before the cut shows an open transaction, whose
+/// marker the cleaner has removed since.
+#[test]
+fn truncation_does_not_open_a_transaction_whose_marker_has_expired() {
+    let fixture = Fixture::new();
+    let log = fixture.log(compacted());
+    data(&log, 5, 0, &[("a", Some("aborted"))]);
+    // This batch fills the segment, so that the cleaner does not join it with the next segment.
+    put(&log, &[("b", Some(&"x".repeat(820)))]);
+    roll(&log);
+    marker(&log, 5, false);
+    append_raw(&log, plain().producer(5, 0, 1), &[("c", Some("kept"))]);
+    let cut = put(&log, &[("d", Some("cut"))]);
+    roll(&log);
+    for round in ["1", "2", "3"] {
+        dirty(&log, round);
+        clean(&fixture);
+        fixture.clock.advance(Duration::from_secs(10));
+    }
+    assert!(markers(&log).is_empty(), "{:?}", markers(&log));
+
+    log.truncate_to(at(cut)).wait_blocking().unwrap();
+    log.update_high_watermark(at(cut));
+    assert_eq!(log.last_stable_offset(), at(cut));
+}

@@ -325,10 +325,9 @@ fn trimmed_log_whose_folder_is_gone_after_a_kill_lacks_its_end() {
     fixture.open().registered().unwrap();
     let log = fixture.log(config());
     append_ok(&log, batch(2, &[b"lost"]));
-    let folder = log.path();
     drop(log);
     fixture.crash();
-    fs::remove_dir_all(folder).unwrap();
+    fs::remove_dir_all(fixture.path().join("t-0")).unwrap();
 
     fixture.open();
     let error = fixture.log(config()).ready().wait_blocking().unwrap_err();
