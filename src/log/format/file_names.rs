@@ -25,6 +25,9 @@ pub const REFUSED_COPY: &str = "ketcd-refused-copy";
 pub const SET_ASIDE_NOTE: &str = "ketcd-set-aside";
 /// ketcd only: the segments of a log, and the points at which its recovery can begin, in the log's directory.
 pub const SEGMENT_LIST: &str = "ketcd-segments";
+/// ketcd only: an empty file in the directory of a log that is removing all its segments to begin again.
+/// Without this file, a log that has no segment after a crash has lost its segments.
+pub const EMPTYING: &str = "ketcd-emptying.tmp";
 /// Start offsets of leader epochs, in a partition's directory.
 pub const LEADER_EPOCH_CHECKPOINT: &str = "leader-epoch-checkpoint";
 /// A partition's topic id, in its directory.

@@ -9,7 +9,7 @@ use ketcd_base::sys::files::small_file::if_present;
 
 use super::rows::Rows;
 use super::scan::{ScanOptions, map_file, scan};
-use crate::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, SWAP_SUFFIX, SegmentFile};
+use crate::format::file_names::{CLEANED_SUFFIX, DELETED_SUFFIX, EMPTYING, SWAP_SUFFIX, SegmentFile};
 
 /// Suffixes of files that an interrupted operation left behind.
 const LEFT_BEHIND: [&str; 4] = [DELETED_SUFFIX, CLEANED_SUFFIX, SWAP_SUFFIX, ".tmp"];
@@ -25,6 +25,8 @@ pub(crate) struct DirectoryFiles {
     pub aborted: BTreeSet<i64>,
     /// The names of the files that an interrupted deletion, compaction or atomic write has left behind.
     pub left_behind: Vec<String>,
+    /// Whether the directory has the file [`EMPTYING`].
+    pub is_being_emptied: bool,
 }
 
 impl DirectoryFiles {
@@ -39,6 +41,8 @@ impl DirectoryFiles {
                 files.snapshots.push(at);
             } else if let Some(base) = SegmentFile::TxnIndex.base_offset(&entry.name) {
                 files.aborted.insert(base);
+            } else if entry.name == EMPTYING {
+                files.is_being_emptied = true;
             } else if LEFT_BEHIND.iter().any(|suffix| entry.name.ends_with(suffix)) {
                 files.left_behind.push(entry.name);
             }

@@ -33,7 +33,7 @@ use super::sealed::missing_before;
 use super::unsynced::RecoveryOptions;
 use crate::background::io_threads::SingleJob;
 use crate::error::{FileError, Unusable};
-use crate::format::file_names::{PARTITION_METADATA, SegmentFile};
+use crate::format::file_names::{EMPTYING, PARTITION_METADATA, SegmentFile};
 use crate::format::leader_epochs::Epochs;
 use crate::format::{checkpoint, offset};
 use crate::log_dir::gate::{self, Permit};
@@ -96,11 +96,10 @@ impl Writing<'_, WriterState> {
         let start = log.log_start_offset();
         self.check_end(start.get())?;
 
-        // A log that begins again is without segments for a moment, and then has their renamed files.
-        let was_emptied = on_disk.is_some_and(|on_disk| !on_disk.left_behind.is_empty());
+        let was_emptied = on_disk.is_some_and(|on_disk| on_disk.is_being_emptied);
         let is_young = log.log_dir().young_logs.lock().contains(log.partition(), log.topic_id());
         // A trim stores the log start offset at once, so it may have overtaken the other checkpoints.
-        let was_trimmed = on_disk.is_none() && start.get() > 0;
+        let was_trimmed = start.get() > 0;
         if matches!(closed, Closed::Unclean) && (is_young || was_trimmed) && !was_emptied {
             return Err(Unusable::EndMissing { end: start, known: start });
         }
@@ -160,6 +159,9 @@ impl Writing<'_, WriterState> {
             self.forget_epochs()?;
             return self.begin_without_segments(start);
         }
+        if on_disk.is_being_emptied {
+            self.end_emptying()?;
+        }
         if read_topic_id(&log.log_dir().volume, &log.directory())?.is_none() {
             // The file is damaged, or a release up to 0.7.0 has not synced it before a power failure.
             write_topic_id(log)?;
@@ -182,6 +184,7 @@ impl Writing<'_, WriterState> {
                 "the log ends before its start offset; it continues empty at that offset"
             );
             let permit = self.permit_before_start(end)?;
+            self.begin_emptying();
             for base in &on_disk.bases {
                 self.remove_segment(&permit, *base)?;
             }
@@ -232,7 +235,9 @@ impl Writing<'_, WriterState> {
         }
         self.limit_checkpoints(start)?;
 
-        self.begin_empty(start)
+        let opened = self.begin_empty(start)?;
+        self.end_emptying()?;
+        Ok(opened)
     }
 
     /// Creates an empty log that begins at `base_offset`, and forgets its transactions.
@@ -304,6 +309,20 @@ impl<W> Writing<'_, W> {
             background_job: SingleJob::default(),
             when_closed: None,
         }
+    }
+
+    /// Creates the file [`EMPTYING`], before the log removes all its segments to begin again. The log goes on
+    /// if that fails, because only the removal may free a full disk.
+    pub(crate) fn begin_emptying(&self) {
+        let log = self.log;
+        let created = log.log_dir().volume.create_file(&format!("{}/{EMPTYING}", log.directory()));
+        log.report_optional(created.map(drop));
+    }
+
+    /// Removes the file [`EMPTYING`], once the log has a segment again.
+    pub(crate) fn end_emptying(&self) -> std::io::Result<()> {
+        let log = self.log;
+        gate::remove_other_file(&log.log_dir().volume, &format!("{}/{EMPTYING}", log.directory()))
     }
 
     /// Renames the files of a segment and schedules their deletion. Skips missing files.

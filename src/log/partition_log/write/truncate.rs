@@ -196,6 +196,7 @@ impl Writing<'_> {
         // ORDER: the segments leave the log before their files are removed, so that readers do not take a
         // missing file for damage.
         self.set_segments(Some(Vec::new()));
+        self.begin_emptying();
         // ORDER: the last segment is removed first. If an error or a crash left only the later segments, the
         // log would look as if retention had shortened it.
         for segment in old.iter().rev() {
@@ -203,6 +204,7 @@ impl Writing<'_> {
         }
         self.remove_snapshots()?;
         *self.writer = self.create_segment(at)?;
+        self.end_emptying()?;
         self.set_undecided(OngoingTransactions::default());
         self.set_segments(Some(vec![Arc::clone(&self.writer.segment)]));
         Ok(())

@@ -9,7 +9,7 @@ use crate::testing::*;
 use crate::tests::compacting::transactions::{data, marker};
 use crate::tests::compacting::{checkpoint, clean, compacted, files, put, roll, texts};
 use crate::tests::transactions::{commit_all, committed, fill, rolling};
-use crate::{Cleaned, Log};
+use crate::{Cleaned, Log, Unusable};
 
 fn registered() -> Fixture {
     let mut fixture = Fixture::in_memory();
@@ -310,26 +310,44 @@ fn cleaner_lets_no_aborted_record_replace_a_value_after_the_loss_of_a_txnindex()
     assert_eq!(texts(&log), ["0 k=committed"]);
 }
 
-/// The checkpoint of the high watermarks shows no record beyond the log start offset, and the log is not
-/// young.
-#[test]
-fn trimmed_log_whose_folder_is_gone_after_a_kill_lacks_its_end() {
+/// Trims a log that is not young, appends a record, and kills the broker. The checkpoint of the high
+/// watermarks then shows no record beyond the log start offset.
+fn killed_after_trim(deletes_segment: bool) -> Fixture {
     let mut fixture = registered();
     let log = fixture.log(config());
     append_ok(&log, batch(1, &[b"trimmed"]));
     commit_all(&log);
-    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
     drop(log);
     fixture.close();
 
     fixture.open().registered().unwrap();
     let log = fixture.log(config());
+    if deletes_segment {
+        roll(&log);
+    }
+    log.delete_records_before(at(1), "a test").wait_blocking().unwrap();
+    if deletes_segment {
+        log.submit(|writing| writing.delete_segments_before_start()).wait_blocking().unwrap();
+    }
     append_ok(&log, batch(2, &[b"lost"]));
     drop(log);
     fixture.crash();
-    fs::remove_dir_all(fixture.path().join("t-0")).unwrap();
+    assert_eq!(fixture.file(&format!("{}.deleted", SegmentFile::Log.name(0))).exists(), deletes_segment);
+    fixture
+}
 
-    fixture.open();
-    let error = fixture.log(config()).ready().wait_blocking().unwrap_err();
-    assert!(matches!(error, crate::Unusable::EndMissing { .. }), "{error}");
+#[test]
+fn trimmed_log_whose_segments_are_gone_after_a_kill_lacks_its_end() {
+    for (loses_folder, deletes_segment) in [(true, false), (false, false), (false, true)] {
+        let mut fixture = killed_after_trim(deletes_segment);
+        if loses_folder {
+            fs::remove_dir_all(fixture.path().join("t-0")).unwrap();
+        } else {
+            remove_all(&fixture, ".log");
+        }
+
+        fixture.open();
+        let opened = fixture.log(config()).ready().wait_blocking();
+        assert!(matches!(opened, Err(Unusable::EndMissing { .. })), "{loses_folder} {deletes_segment}");
+    }
 }
