@@ -261,8 +261,7 @@ fn load_snapshot(log: &Log, on_disk: &DirectoryFiles, rows: &Rows, end: i64) -> 
         if !offsets.contains(&at) {
             log.location().remove_snapshot(at)?;
         } else if loaded.is_none() {
-            loaded = snapshot::decode(&log.location().read_derived(SegmentFile::Snapshot, at)?)
-                .filter(|producers| !may_lack_marker(producers, at..end, rows))
+            loaded = read_snapshot(log, at..end, rows.notes.removed_end.unwrap_or_default())?
                 .map(|producers| (at, producers));
             keep_or_remove(log, &mut points, at, loaded.is_some())?;
         } else if on_disk.bases.binary_search(&at).is_err() {
@@ -280,11 +279,17 @@ fn load_snapshot(log: &Log, on_disk: &DirectoryFiles, rows: &Rows, end: i64) -> 
     Ok(loaded.unwrap_or_default())
 }
 
-/// Whether a transaction is open in the snapshot with these `producers`, and compaction may have removed its
-/// marker from the offsets that are `replayed` after that snapshot. The transaction would stay open forever.
-fn may_lack_marker(producers: &Producers, replayed: Range<i64>, rows: &Rows) -> bool {
-    rows.notes.removed_end.is_some_and(|removed_end| replayed.start < removed_end.min(replayed.end))
-        && producers.iter().any(|(_, state)| state.transaction_start.is_some())
+/// Reads the snapshot with which a replay of the offsets `replayed` begins. Returns `None` if the snapshot is
+/// missing or damaged. It also does so if a transaction is open in the snapshot and compaction may have
+/// removed its marker, because that transaction would stay open forever. Compaction has removed markers only
+/// before `removed_end`.
+fn read_snapshot(log: &Log, replayed: Range<i64>, removed_end: i64) -> io::Result<Option<Producers>> {
+    let lacks_markers = replayed.start < removed_end.min(replayed.end);
+    let is_usable = |producers: &Producers| {
+        !lacks_markers || producers.iter().all(|(_, state)| state.transaction_start.is_none())
+    };
+    let file = log.location().read_derived(SegmentFile::Snapshot, replayed.start)?;
+    Ok(snapshot::decode(&file).filter(is_usable))
 }
 
 fn keep_or_remove(log: &Log, points: &mut BTreeSet<i64>, at: i64, is_usable: bool) -> io::Result<()> {
@@ -313,7 +318,11 @@ pub(crate) fn load_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segme
 pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Segment) -> io::Result<()> {
     let earlier = || segments.iter().filter(|other| other.base_offset() < segment.base_offset());
     let bases = earlier().map(|other| other.base_offset()).chain([segment.base_offset()]);
-    let (from, producers) = first_valid_snapshot(log, bases.rev())?.unwrap_or_default();
+    let read = |at| {
+        let producers = read_snapshot(log, at..segment.end_offset(), log.removed_end().get())?;
+        io::Result::Ok(producers.map(|producers| (at, producers)))
+    };
+    let (from, producers) = bases.rev().find_map(|at| read(at).transpose()).transpose()?.unwrap_or_default();
 
     let no_rows = Rows::default();
     let mut replay = Replay::new(log, &no_rows, producers);
@@ -339,18 +348,6 @@ pub(crate) fn rebuild_aborted(log: &Log, segments: &[Arc<Segment>], segment: &Se
         log.report_optional(log.index_files().replace_aborted(segment));
     }
     Ok(())
-}
-
-fn first_valid_snapshot(
-    log: &Log,
-    offsets: impl Iterator<Item = i64>,
-) -> io::Result<Option<(i64, Producers)>> {
-    for at in offsets {
-        if let Some(producers) = snapshot::decode(&log.location().read_derived(SegmentFile::Snapshot, at)?) {
-            return Ok(Some((at, producers)));
-        }
-    }
-    Ok(None)
 }
 
 fn read_aborted(log: &Log, segment: &Segment, end: i64) -> io::Result<Vec<AbortedTransaction>> {
