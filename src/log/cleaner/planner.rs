@@ -13,7 +13,6 @@ use parking_lot::Mutex;
 use super::choose::{self, CleaningPlan, LogInfo, SegmentInfo};
 use crate::background::stop_signal::Stop;
 use crate::format::file_names::SegmentFile;
-use crate::format::offset;
 use crate::log_dir::offset_checkpoints::Checkpoint;
 use crate::partition_log::Log;
 use crate::partition_log::segment_list::SegmentList;
@@ -160,7 +159,8 @@ fn info_of(log: &Log, is_disk_full: bool, next_horizon: Millis) -> Option<LogInf
     })
 }
 
-fn reset_checkpoint(log: &Log, info: &LogInfo, topic: &TopicConfig) -> Option<()> {
+/// Moves a checkpoint that is outside the log to the log start offset.
+fn reset_checkpoint(log: &Arc<Log>, info: &LogInfo, topic: &TopicConfig) -> Option<()> {
     let first_dirty = info.first_dirty();
     // It is normal that retention, or the source of a mirror, deletes beyond the checkpoint.
     let has_deletions = topic.cleanup_delete || topic.is_mirror;
@@ -170,7 +170,10 @@ fn reset_checkpoint(log: &Log, info: &LogInfo, topic: &TopicConfig) -> Option<()
             "cleaner checkpoint is outside the log and is reset"
         );
     }
-    log.store_offset(Checkpoint::Cleaner, offset(first_dirty)).ok()
+    // The writer reads the offset again, because the log may have restarted at a lower one since `info`.
+    let stored =
+        log.submit(|writing| writing.log.store_offset(Checkpoint::Cleaner, writing.log.log_start_offset()));
+    stored.wait_blocking().ok()
 }
 
 /// Reads a file only if the topic has a compaction lag, and at most once for each open segment.
