@@ -35,17 +35,17 @@ async fn starts(clock: &Clock) -> [Measurement; 2] {
     let mut again = Vec::new();
     for _ in 0..RUNS {
         let data = tempfile::tempdir().unwrap();
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let mut broker = start_broker(data.path(), &[]);
         let mut peer = broker.peer().await;
         create(&mut peer, "first", 1).await;
         produce(&mut peer, "first", 0..1).await;
-        fresh.push(ms(clock.elapsed() - begun));
+        fresh.push(ms(clock.moment() - begun));
         broker.stop();
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let mut broker = start_broker(data.path(), &[]);
         produce(&mut broker.peer().await, "first", 0..1).await;
-        again.push(ms(clock.elapsed() - begun));
+        again.push(ms(clock.moment() - begun));
         broker.stop();
     }
     [
@@ -63,12 +63,12 @@ async fn thousand(clock: &Clock) -> [Measurement; 2] {
         let data = tempfile::tempdir().unwrap();
         let mut broker = start_broker(data.path(), &[]);
         let mut peer = broker.peer().await;
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         create(&mut peer, "many", 1000).await;
         produce(&mut peer, "many", 999..1000).await;
-        producible.push(ms(clock.elapsed() - begun));
+        producible.push(ms(clock.moment() - begun));
         produce(&mut peer, "many", 0..1000).await;
-        produced.push(ms(clock.elapsed() - begun));
+        produced.push(ms(clock.moment() - begun));
         broker.stop();
     }
     [
@@ -94,10 +94,10 @@ async fn four_thousand(clock: &Clock) -> [Measurement; 3] {
     }
     broker.stop();
     for _ in 0..RUNS {
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let mut broker = start_broker(data.path(), &[]);
         produce(&mut broker.peer().await, "idle", 7..8).await;
-        start.push(ms(clock.elapsed() - begun));
+        start.push(ms(clock.moment() - begun));
         used.push(((broker.memory_bytes("RssAnon") / 1024).saturating_sub(empty)) as f64 / 4000.0);
         broker.stop();
     }

@@ -124,7 +124,7 @@ async fn load() -> Measurement {
     for _ in 0..RUNS {
         let mut broker = start();
         let mut peer = broker.peer().await;
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let request = DescribeTransactionsRequest::default().with_transactional_ids(vec![id(ids - 1)]);
         loop {
             let response = peer.call_within(&request, 0, TIMEOUT).await.expect("an answer");
@@ -134,7 +134,7 @@ async fn load() -> Measurement {
             }
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        runs.push(ms(clock.elapsed() - begun));
+        runs.push(ms(clock.moment() - begun));
         broker.stop();
     }
     Measurement { name: "1,000,000 transactional ids loaded after a restart", unit: "ms", runs }

@@ -47,12 +47,12 @@ pub async fn rate(broker: &Broker, clock: &Clock, runs: usize) -> Rates {
                 }
             }));
         }
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let cpu_before = broker.cpu_time().as_secs_f64();
         let before = count.load(Ordering::Relaxed);
         tokio::time::sleep(RUN_TIME).await;
         let committed = (count.load(Ordering::Relaxed) - before) as f64;
-        rates.per_second.push(committed / (clock.elapsed() - begun).as_secs_f64());
+        rates.per_second.push(committed / (clock.moment() - begun).as_secs_f64());
         rates.per_cpu_second.push(committed / (broker.cpu_time().as_secs_f64() - cpu_before));
         stop.store(true, Ordering::Relaxed);
         for task in tasks {
@@ -78,11 +78,11 @@ pub async fn load(clock: &Clock) -> Measurement {
     for _ in 0..3 {
         let mut broker = start_broker(data.path(), &[]);
         let mut peer = broker.peer().await;
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         while !fetch(&mut peer, "load").await {
             tokio::time::sleep(Duration::from_millis(1)).await;
         }
-        runs.push(ms(clock.elapsed() - begun));
+        runs.push(ms(clock.moment() - begun));
         broker.stop();
     }
     Measurement { name: "1,000,000 commits loaded after a restart, first answer", unit: "ms", runs }

@@ -82,11 +82,11 @@ impl Bench {
                     let log = logs::log(&self.dirs, self.partition, &config);
                     logs::append(&log, batch);
                     let count = left.min(APPENDS);
-                    let start = self.clock.elapsed();
+                    let start = self.clock.moment();
                     for _ in 0..count {
                         logs::append(&log, batch);
                     }
-                    spent += self.clock.elapsed() - start;
+                    spent += self.clock.moment() - start;
                     left -= count;
                     self.dirs
                         .delete_log(&log, ketcd::log::RemovalReason::Unused, None)

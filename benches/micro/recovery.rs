@@ -26,9 +26,9 @@ fn timed<T, U>(
     let mut spent = Duration::ZERO;
     for _ in 0..rounds {
         let prepared = prepare();
-        let start = clock.elapsed();
+        let start = clock.moment();
         let done = work(prepared);
-        spent += clock.elapsed() - start;
+        spent += clock.moment() - start;
         end(done);
     }
     spent

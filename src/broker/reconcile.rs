@@ -129,7 +129,7 @@ impl Reconciler {
             configure(&self.broker, &self.cx.dynamic(image));
         }
         let changed = image.changed_topics(&self.seen);
-        self.broker.admin.mirror_names.observe(&self.seen, image, &changed, self.cx.clock.elapsed());
+        self.broker.admin.mirror_names.observe(&self.seen, image, &changed, self.cx.clock.moment());
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
         self.lives.delete_topics(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);
@@ -175,7 +175,7 @@ impl Reconciler {
             }
         }
         self.replace_held_topics(put, &removed);
-        self.cx.broker_count.lock().observe(image.brokers.len(), self.cx.clock.elapsed());
+        self.cx.broker_count.lock().observe(image.brokers.len(), self.cx.clock.moment());
         self.broker.coordinators.lead_coordinators(image);
         if image.revision > 0 {
             self.cx.log_dirs.finish_loading();

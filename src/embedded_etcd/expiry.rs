@@ -14,8 +14,8 @@ const IDLE_SLEEP: Duration = Duration::from_secs(3600);
 pub async fn run(service: Service) {
     loop {
         let next = service.state.read().0.leases.next_deadline();
-        let now = service.clock.elapsed();
-        let wait = next.map_or(IDLE_SLEEP, |deadline| deadline.saturating_sub(now).min(LONGEST_SLEEP));
+        let now = service.clock.moment();
+        let wait = next.map_or(IDLE_SLEEP, |deadline| (deadline - now).min(LONGEST_SLEEP));
         if !wait.is_zero() {
             tokio::select! {
                 biased;

@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
+
 use super::error::RequestError;
 use super::mvcc::Key;
 
@@ -17,7 +19,7 @@ pub struct Lease {
     /// Granted TTL in seconds.
     pub ttl: i64,
     /// When it expires, on the caller's clock.
-    pub deadline: Duration,
+    pub deadline: Moment,
     /// The keys that are deleted with it.
     pub keys: BTreeSet<Key>,
 }
@@ -27,8 +29,8 @@ pub struct Lease {
 pub struct Leases(BTreeMap<i64, Lease>);
 
 /// The deadline of a lease that is granted or renewed now with `ttl` seconds.
-fn deadline(now: Duration, ttl: i64) -> Duration {
-    now.saturating_add(Duration::from_secs(u64::try_from(ttl).unwrap_or(0)))
+fn deadline(now: Moment, ttl: i64) -> Moment {
+    now + Duration::from_secs(u64::try_from(ttl).unwrap_or(0))
 }
 
 impl Leases {
@@ -44,7 +46,7 @@ impl Leases {
 
     /// Adds a lease with its full TTL from `now` on. Also used for leases read from the file: a restart
     /// expires no lease.
-    pub fn insert(&mut self, id: i64, ttl: i64, now: Duration) {
+    pub fn insert(&mut self, id: i64, ttl: i64, now: Moment) {
         self.0.insert(id, Lease { ttl, deadline: deadline(now, ttl), keys: BTreeSet::new() });
     }
 
@@ -60,7 +62,7 @@ impl Leases {
 
     /// Renews a lease and returns its TTL; `None` if there is no such lease or it has expired (its keys are
     /// about to be deleted, so a late renewal must fail).
-    pub fn renew(&mut self, id: i64, now: Duration) -> Option<i64> {
+    pub fn renew(&mut self, id: i64, now: Moment) -> Option<i64> {
         let lease = self.0.get_mut(&id).filter(|lease| lease.deadline > now)?;
         lease.deadline = deadline(now, lease.ttl);
         Some(lease.ttl)
@@ -80,7 +82,7 @@ impl Leases {
     }
 
     /// Expired leases, in order of their deadlines.
-    pub fn ended(&self, now: Duration) -> Vec<i64> {
+    pub fn ended(&self, now: Moment) -> Vec<i64> {
         let mut ended: Vec<_> = self
             .0
             .iter()
@@ -92,7 +94,7 @@ impl Leases {
     }
 
     /// The earliest deadline.
-    pub fn next_deadline(&self) -> Option<Duration> {
+    pub fn next_deadline(&self) -> Option<Moment> {
         self.0.values().map(|lease| lease.deadline).min()
     }
 
@@ -106,8 +108,6 @@ impl Leases {
 mod tests {
     use super::*;
 
-    const SECOND: Duration = Duration::from_secs(1);
-
     #[test]
     fn ttl_is_raised_to_the_minimum_and_refused_above_the_maximum() {
         let leases = Leases::default();
@@ -119,10 +119,10 @@ mod tests {
     #[test]
     fn renewal_succeeds_only_before_the_lease_expires() {
         let mut leases = Leases::default();
-        leases.insert(7, 5, Duration::ZERO);
-        assert_eq!(leases.renew(7, 4 * SECOND), Some(5));
-        assert!(leases.ended(8 * SECOND).is_empty());
-        assert_eq!(leases.ended(9 * SECOND), [7]);
-        assert_eq!(leases.renew(7, 9 * SECOND), None);
+        leases.insert(7, 5, Moment::BOOT);
+        assert_eq!(leases.renew(7, Moment::from_secs(4)), Some(5));
+        assert!(leases.ended(Moment::from_secs(8)).is_empty());
+        assert_eq!(leases.ended(Moment::from_secs(9)), [7]);
+        assert_eq!(leases.renew(7, Moment::from_secs(9)), None);
     }
 }

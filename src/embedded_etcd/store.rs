@@ -5,7 +5,8 @@
 //! newest visible revision as an argument, so that they do not see changes that are not durable yet.
 
 use std::sync::Arc;
-use std::time::Duration;
+
+use ketcd_base::types::Moment;
 
 use super::lease::Leases;
 use super::mvcc::{Mvcc, Version};
@@ -37,7 +38,7 @@ impl Store {
     /// a live compaction and the renewals of leases change the map and the leases themselves: after a restart
     /// every lease has its full TTL anyway. In a replay a compaction must come before the changes, and a
     /// lease before its keys.
-    pub fn replay(&mut self, record: &Record, now: Duration) {
+    pub fn replay(&mut self, record: &Record, now: Moment) {
         match record {
             Record::Changed(change) => self.replay_change(change),
             Record::Granted { id, ttl } => self.leases.insert(*id, *ttl, now),

@@ -7,7 +7,6 @@
 
 use std::cmp::Ordering;
 use std::sync::Arc;
-use std::time::Duration;
 
 use etcd_client::proto::{
     PbCompactionResponse, PbCompare, PbCompareTarget, PbDeleteRequest, PbDeleteResponse,
@@ -15,6 +14,7 @@ use etcd_client::proto::{
     PbRangeResponse, PbResponseHeader, PbResponseOp, PbTargetUnion, PbTxnOpRequest, PbTxnOpResponse,
     PbTxnRequest, PbTxnRequestOp, PbTxnResponse,
 };
+use ketcd_base::types::Moment;
 
 use super::check;
 use super::error::RequestError;
@@ -31,7 +31,7 @@ type Path = Vec<bool>;
 /// Executes one request: collects its changes. If it returns an error, nothing has changed.
 pub struct Execution<'a> {
     store: &'a mut Store,
-    now: Duration,
+    now: Moment,
     /// The revision of the first change.
     next: i64,
     pub records: Vec<Record>,
@@ -39,7 +39,7 @@ pub struct Execution<'a> {
 
 impl<'a> Execution<'a> {
     /// Starts a request without changes.
-    pub fn new(store: &'a mut Store, now: Duration) -> Self {
+    pub fn new(store: &'a mut Store, now: Moment) -> Self {
         let next = store.map.revision() + 1;
         Self { store, now, next, records: Vec::new() }
     }

@@ -4,9 +4,8 @@
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
-use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_base::{error, info};
 use parking_lot::{RwLock, RwLockReadGuard, RwLockWriteGuard};
 use tokio::sync::{mpsc, oneshot, watch};
@@ -26,7 +25,7 @@ const BATCH: usize = 512;
 /// [`RequestError::Stopped`].
 type Responder = Box<dyn FnOnce() + Send>;
 /// A request that changes the store.
-pub type Write = Box<dyn FnOnce(&mut Store, Duration) -> (Vec<Record>, Responder) + Send>;
+pub type Write = Box<dyn FnOnce(&mut Store, Moment) -> (Vec<Record>, Responder) + Send>;
 
 /// A command for the writer.
 pub enum Command {
@@ -47,7 +46,7 @@ pub fn write<T: Send + 'static>(
     run: impl FnOnce(&mut Execution<'_>) -> Result<T, RequestError> + Send + 'static,
 ) -> (Write, oneshot::Receiver<Result<T, RequestError>>) {
     let (reply, response) = oneshot::channel();
-    let write = move |store: &mut Store, now: Duration| {
+    let write = move |store: &mut Store, now: Moment| {
         let mut execution = Execution::new(store, now);
         let result = run(&mut execution);
         // The receiver is gone if the caller was dropped.
@@ -175,7 +174,7 @@ impl Writer {
         if !self.is_ready() {
             return;
         }
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let mut records = Vec::new();
         let mut responses = Vec::with_capacity(batch.len());
         let revision = {
@@ -275,7 +274,7 @@ fn after_failure(file: &File) -> Disk {
 
 /// Loads a store from the file. Its leases restart with their full TTL.
 fn load(file: &File, clock: &Clock) -> Result<Store, FileError> {
-    let now = clock.elapsed();
+    let now = clock.moment();
     let mut store = Store::default();
     file.load(|record| store.replay(&record, now))?;
     Ok(store)

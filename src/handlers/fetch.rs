@@ -135,7 +135,7 @@ fn enter_session(
         follower: params.follower.is_some(),
     };
 
-    let now = context.broker.cx.clock.elapsed();
+    let now = context.broker.cx.clock.moment();
     context.broker.fetches.sessions.begin(session, partitions, &forgotten, now)
 }
 

@@ -159,7 +159,7 @@ impl Query<'_> {
             && (is_internal(name) || !held::keeps_name_free(self.image, name))
             && self.context.broker.broker_config().auto_create_topics_enable
             && (self.context.version < 4 || self.request.allow_auto_topic_creation)
-            && !self.context.broker.admin.mirror_names.has(name, self.context.broker.cx.clock.elapsed())
+            && !self.context.broker.admin.mirror_names.has(name, self.context.broker.cx.clock.moment())
     }
 
     /// Whether the client may describe this topic, and create it if the request does.
@@ -185,7 +185,7 @@ impl Query<'_> {
             return BTreeSet::new();
         }
         let broker = &self.context.broker;
-        let most = broker.admin.auto_creations.admit(missing.len(), broker.cx.clock.elapsed());
+        let most = broker.admin.auto_creations.admit(missing.len(), broker.cx.clock.moment());
         missing.into_iter().take(most).map(str::to_owned).collect()
     }
 

@@ -188,7 +188,7 @@ fn succeed(
     let limit = sasl.and_then(|sasl| sasl.max_sessions.get(&mechanism).copied());
     let session = limit.into_iter().chain(valid_for).min();
     // The client authenticates again between 85 % and 95 % of this time (KIP-368).
-    let expires = session.map(|session| context.broker.cx.clock.elapsed().saturating_add(session));
+    let expires = session.map(|session| context.broker.cx.clock.moment() + session);
     let client = Client { by_token, expires, ..Principal::user(user).into() };
     if context.connection.login.succeed(client).is_err() {
         return fail(context, mechanism, &LoginError::ChangesUser);

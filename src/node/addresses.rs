@@ -56,7 +56,7 @@ pub async fn follow_files(cx: Arc<BrokerContext>, listeners: Vec<BoundListener>,
         };
 
         let error = format!("{error:#}");
-        if failing.note(error.clone(), cx.clock.elapsed()) {
+        if failing.note(error.clone(), cx.clock.moment()) {
             warn!(target: "ketcd::node::last_error", %error, "advertised.listeners are unchanged");
         }
     }

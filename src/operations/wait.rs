@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use ketcd_base::types::{Backoff, Clock};
+use ketcd_base::types::{Backoff, Clock, Moment};
 
 use super::error::{Error, ErrorKind, Outcome};
 
@@ -37,20 +37,20 @@ pub async fn retry_with_failover<T>(
 /// The part of [`retry`] that is compiled once for all its callers.
 struct Attempts {
     limit: Option<Duration>,
-    begun: Duration,
+    begun: Moment,
     failures: u32,
 }
 
 impl Attempts {
     fn start(limit: Option<Duration>) -> Self {
-        Self { limit, begun: Clock::system().elapsed(), failures: 0 }
+        Self { limit, begun: Clock::system().moment(), failures: 0 }
     }
 
     /// Waits until the next attempt. Returns the error if there is to be none.
     async fn pause_after(&mut self, error: Error) -> Outcome {
         let may_pass = error.kind == ErrorKind::Temporary
             || error.kind == ErrorKind::Unreachable && self.limit.is_some();
-        let waited = Clock::system().elapsed().saturating_sub(self.begun);
+        let waited = Clock::system().moment() - self.begun;
         if !may_pass || self.limit.is_some_and(|limit| waited >= limit) {
             return Err(error);
         }

@@ -38,16 +38,16 @@ pub fn echo(rate: Option<f64>, size: usize) -> LocalBoxFuture<'static, Outcome<O
         let clock = Clock::system();
         let pacer = Pacer::new()?;
         let mut latencies = Latencies::default();
-        let schedule = rate.map(|rate| Schedule::new(clock.elapsed(), rate.max(RATE_MIN), 0, 1));
+        let schedule = rate.map(|rate| Schedule::new(clock.moment(), rate.max(RATE_MIN), 0, 1));
         for index in 0..ROUND_TRIPS + WARM_UP {
             let moment = schedule.map(|schedule| schedule.moment(index));
             if let Some(moment) = moment {
                 pacer.until(moment).await?;
             }
-            let since = moment.unwrap_or_else(|| clock.elapsed());
+            let since = moment.unwrap_or_else(|| clock.moment());
             peer.call_bytes(&frame).await?;
             if index >= WARM_UP {
-                latencies.record(clock.elapsed().saturating_sub(since));
+                latencies.record(clock.moment() - since);
             }
         }
         Ok(latencies.summary())

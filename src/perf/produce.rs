@@ -2,10 +2,10 @@
 
 use std::cell::RefCell;
 use std::collections::VecDeque;
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::{LocalBoxFuture, try_join};
+use ketcd_base::types::Moment;
 use ketcd_client::{Decodable as _, HeaderVersion as _, RequestWriter, ResponseReader, encode_frame};
 use ketcd_operations::client::records::{Acks, produce_request, version_max};
 use ketcd_operations::client::{CLIENT_ID, leader};
@@ -47,7 +47,7 @@ impl Target {
 /// A request that waits for its response.
 struct InFlight {
     /// The intended time, or the time of sending.
-    since: Duration,
+    since: Moment,
     records: u64,
     bytes: u64,
 }

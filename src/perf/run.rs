@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::FutureExt as _;
 use futures_util::future::{LocalBoxFuture, try_join_all};
 use ketcd_base::telemetry::process::{self, Usage};
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_operations::prelude::*;
 
 use super::latencies::{Latencies, LatencySummary};
@@ -27,14 +27,14 @@ pub struct Totals {
 #[derive(Debug, Clone, Copy)]
 pub struct Sample {
     /// The moment.
-    pub at: Duration,
+    pub at: Moment,
     pub broker: Option<(u32, Usage)>,
     /// This process.
     pub client: Usage,
 }
 
 impl Sample {
-    pub fn take(pid: Option<u32>, at: Duration) -> Outcome<Self> {
+    pub fn take(pid: Option<u32>, at: Moment) -> Outcome<Self> {
         let usage = |pid: Option<u32>| {
             let name = pid.map_or_else(|| "this process".to_owned(), |pid| format!("process {pid}"));
             let unreadable = Error::failure(format!("the CPU time and memory of {name} cannot be read"));
@@ -90,8 +90,8 @@ impl Run {
     }
 
     /// The current time, on the time line of the intended times.
-    pub fn now(&self) -> Duration {
-        self.clock.elapsed()
+    pub fn now(&self) -> Moment {
+        self.clock.moment()
     }
 
     /// How many of `wanted` records a producer may send now without exceeding the limit of the run. They
@@ -122,9 +122,9 @@ impl Run {
     }
 
     /// Records a latency in `which`, unless this is the warm-up.
-    pub fn latency(&self, which: &RefCell<Latencies>, since: Duration) {
+    pub fn latency(&self, which: &RefCell<Latencies>, since: Moment) {
         if self.measuring.get() {
-            which.borrow_mut().record(self.now().saturating_sub(since));
+            which.borrow_mut().record(self.now() - since);
         }
     }
 
@@ -187,7 +187,7 @@ mod tests {
 
     #[test]
     fn process_that_does_not_exist_is_an_error() {
-        assert!(Sample::take(None, Duration::ZERO).is_ok());
-        assert!(Sample::take(Some(u32::MAX), Duration::ZERO).is_err());
+        assert!(Sample::take(None, Moment::BOOT).is_ok());
+        assert!(Sample::take(Some(u32::MAX), Moment::BOOT).is_err());
     }
 }

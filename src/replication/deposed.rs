@@ -12,7 +12,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerEpoch, BrokerId, TopicId};
+use ketcd_base::types::{BrokerEpoch, BrokerId, Moment, TopicId};
 use ketcd_client::inter_broker::Leaders;
 use ketcd_client::reports::LinkReport;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
@@ -40,9 +40,9 @@ pub struct EtcdOutage {
     /// one.
     affects_others: bool,
     /// Since when this broker has been fenced.
-    fenced_since: Option<Duration>,
+    fenced_since: Option<Moment>,
     /// Since when this broker's image has been behind the images of all brokers that respond.
-    behind_since: Option<Duration>,
+    behind_since: Option<Moment>,
 }
 
 /// What a broker knows at one of its periodic checks during an outage of etcd.
@@ -59,14 +59,14 @@ pub struct OutageRound<'r> {
 
 impl EtcdOutage {
     /// Notes what the broker knows now, and returns what it should do about its session (rule L17).
-    pub fn observe(&mut self, round: OutageRound<'_>, now: Duration) -> SessionStep {
+    pub fn observe(&mut self, round: OutageRound<'_>, now: Moment) -> SessionStep {
         self.affects_others |= round.reports.iter().any(|report| !report.has_etcd);
         let is_behind =
             round.reports.iter().all(|report| report.has_etcd && report.revision > round.revision);
         self.fenced_since = round.is_fenced.then(|| self.fenced_since.unwrap_or(now));
         self.behind_since = is_behind.then(|| self.behind_since.unwrap_or(now));
 
-        let has_lasted = |since: Option<Duration>, time| since.is_some_and(|since| now >= since + time);
+        let has_lasted = |since: Option<Moment>, time| since.is_some_and(|since| now >= since + time);
         let is_alone = !self.affects_others || mutated(Mutation::L17ResignsWithAll);
         if round.reports.is_empty() {
             SessionStep::Keep
@@ -255,8 +255,8 @@ mod tests {
             };
             outage.observe(OutageRound { is_fenced, revision, reports: &[report], session_ttl: secs(9) }, now)
         };
-        assert_eq!(observe(has_etcd[0], secs(0)), SessionStep::Keep);
-        observe(has_etcd[1], secs(3))
+        assert_eq!(observe(has_etcd[0], Moment::from_secs(0)), SessionStep::Keep);
+        observe(has_etcd[1], Moment::from_secs(3))
     }
 
     #[test]

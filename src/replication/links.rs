@@ -12,7 +12,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_base::types::{Backoff, BrokerId};
+use ketcd_base::types::{Backoff, BrokerId, Moment};
 pub use ketcd_client::reports::LinkState;
 
 /// How long a link must work after its first failure before it is up again, as a multiple of the link's
@@ -41,19 +41,19 @@ pub struct Link {
     timeout: Duration,
     /// The state of the link as this broker's own probes and fetches show it.
     own: LinkState,
-    own_since: Duration,
+    own_since: Moment,
     /// The state that the other end has reported last.
     reported: LinkState,
     /// How often the link has failed while it was up, since it was last up for a long time.
     failures: u32,
-    up_until: Duration,
-    broken_at: Duration,
-    responded_at: Option<Duration>,
+    up_until: Moment,
+    broken_at: Moment,
+    responded_at: Option<Moment>,
     round_trip: Duration,
     /// The time at which the recent short outages are forgotten. Each outage moves it further ahead.
-    outages_until: Duration,
+    outages_until: Moment,
     slow_for: Duration,
-    slow_at: Duration,
+    slow_at: Moment,
 }
 
 impl Link {
@@ -78,12 +78,12 @@ impl Link {
     }
 
     /// Returns when the link was last up. The value has a meaning only while the link is not up.
-    pub const fn up_until(&self) -> Duration {
+    pub const fn up_until(&self) -> Moment {
         self.up_until
     }
 
     /// Returns when the link broke, or `None` if it is not broken now.
-    pub fn broken_at(&self) -> Option<Duration> {
+    pub fn broken_at(&self) -> Option<Moment> {
         (self.state() == LinkState::Broken).then_some(self.broken_at)
     }
 
@@ -94,14 +94,14 @@ impl Link {
         self.own == LinkState::Broken || self.responded_at.is_none()
     }
 
-    pub fn has_responded_since(&self, time: Duration) -> bool {
+    pub fn has_responded_since(&self, time: Moment) -> bool {
         self.state() != LinkState::Broken && self.responded_at > Some(time)
     }
 
     /// Returns how long the other host may be silent from `now` on before the link counts as broken. Recent
     /// outages shorten that time, and the long round trips of a saturated link extend it.
-    pub fn silence_limit(&self, now: Duration) -> Duration {
-        let outages = self.outages_until.saturating_sub(now) / OUTAGE_SHARE;
+    pub fn silence_limit(&self, now: Moment) -> Duration {
+        let outages = (self.outages_until - now) / OUTAGE_SHARE;
         self.timeout.saturating_sub(outages).max(self.timeout / 3) + self.round_trip * 2
     }
 
@@ -112,7 +112,7 @@ impl Link {
     }
 
     /// Returns whether the link has been broken for longer than a leader needs to react to the failure.
-    pub fn is_long_broken(&self, now: Duration) -> bool {
+    pub fn is_long_broken(&self, now: Moment) -> bool {
         self.broken_at().is_some_and(|at| now > at + self.reaction_time())
     }
 
@@ -122,14 +122,14 @@ impl Link {
 
     /// Returns when a reaction to the current failure may be repeated, if it was last tried at the time `at`.
     /// The pause doubles with each attempt, up to a limit.
-    pub fn next_attempt_after(&self, at: Duration) -> Duration {
-        let failed_for = at.saturating_sub(self.up_until);
+    pub fn next_attempt_after(&self, at: Moment) -> Moment {
+        let failed_for = at - self.up_until;
         at + failed_for.clamp(self.timeout * FIRST_PAUSE, self.timeout * LONGEST_PAUSE)
     }
 
     /// Notes that the other host has responded to a packet after `round_trip`. Before that packet, all
     /// packets were lost for the duration `outage`.
-    pub fn host_responded(&mut self, round_trip: Duration, outage: Duration, now: Duration) {
+    pub fn host_responded(&mut self, round_trip: Duration, outage: Duration, now: Moment) {
         // The queues of a saturated link run empty now and then, so one quick response lowers the estimate
         // only a little.
         self.round_trip = round_trip.max(self.round_trip * 3 / 4);
@@ -140,8 +140,8 @@ impl Link {
 
     /// Notes that the other broker has responded to a probe, and that it sees the link in the state
     /// `reported`.
-    pub fn responded(&mut self, reported: LinkState, now: Duration) {
-        let has_paused = now.saturating_sub(self.own_since) >= self.pause();
+    pub fn responded(&mut self, reported: LinkState, now: Moment) {
+        let has_paused = now - self.own_since >= self.pause();
         let own = match self.own {
             // A broker that has never responded before was still starting, so its link needs no pause.
             LinkState::Broken if self.responded_at.is_none() => LinkState::Up,
@@ -154,9 +154,9 @@ impl Link {
     }
 
     /// Notes that a probe or a fetch has failed.
-    pub fn failed(&mut self, now: Duration) {
+    pub fn failed(&mut self, now: Moment) {
         if self.own == LinkState::Up && self.responded_at.is_some() {
-            if now.saturating_sub(self.own_since) >= self.timeout * FORGOTTEN_AFTER {
+            if now - self.own_since >= self.timeout * FORGOTTEN_AFTER {
                 self.failures = 0;
             }
             self.failures += 1;
@@ -164,7 +164,7 @@ impl Link {
         self.change(LinkState::Broken, self.reported, now);
     }
 
-    fn change(&mut self, own: LinkState, reported: LinkState, now: Duration) {
+    fn change(&mut self, own: LinkState, reported: LinkState, now: Moment) {
         match self.state() {
             LinkState::Up => {
                 self.up_until = now;
@@ -183,16 +183,16 @@ impl Link {
     }
 
     /// Notes that a slow write has waited for the follower at the other end for a further `time`.
-    pub fn delayed_write(&mut self, time: Duration, now: Duration) {
-        if now.saturating_sub(self.slow_at) > SLOW_REMEMBERED {
+    pub fn delayed_write(&mut self, time: Duration, now: Moment) {
+        if now - self.slow_at > SLOW_REMEMBERED {
             self.slow_for = Duration::ZERO;
         }
         self.slow_for += time;
         self.slow_at = now;
     }
 
-    pub fn is_slow(&self, now: Duration) -> bool {
-        let is_recent = now.saturating_sub(self.slow_at) <= SLOW_REMEMBERED;
+    pub fn is_slow(&self, now: Moment) -> bool {
+        let is_recent = now - self.slow_at <= SLOW_REMEMBERED;
         self.state() == LinkState::Up && self.slow_for >= SLOW_IN_TOTAL && is_recent
     }
 }
@@ -204,7 +204,7 @@ mod tests {
 
     fn working() -> Link {
         let mut link = Link::new(secs(3));
-        link.responded(LinkState::Up, secs(0));
+        link.responded(LinkState::Up, Moment::from_secs(0));
         link
     }
 
@@ -212,9 +212,9 @@ mod tests {
     /// again.
     fn seconds_to_recover(link: &mut Link, now: &mut u64) -> u64 {
         let begun = *now;
-        link.failed(secs(begun));
+        link.failed(Moment::from_secs(begun));
         loop {
-            link.responded(LinkState::Up, secs(*now));
+            link.responded(LinkState::Up, Moment::from_secs(*now));
             if link.state() == LinkState::Up {
                 return *now - begun;
             }
@@ -236,8 +236,8 @@ mod tests {
     #[test]
     fn failure_during_the_pause_begins_the_same_pause_again() {
         let mut link = working();
-        link.failed(secs(1));
-        link.responded(LinkState::Up, secs(2));
+        link.failed(Moment::from_secs(1));
+        link.responded(LinkState::Up, Moment::from_secs(2));
         assert_eq!(seconds_to_recover(&mut link, &mut 7), 6);
     }
 
@@ -249,40 +249,40 @@ mod tests {
     #[test]
     fn report_of_the_other_end_breaks_the_link_but_is_not_reported_back() {
         let mut link = working();
-        link.responded(LinkState::Broken, secs(1));
-        link.responded(LinkState::Broken, secs(2));
-        assert_eq!(link.broken_at(), Some(secs(1)));
+        link.responded(LinkState::Broken, Moment::from_secs(1));
+        link.responded(LinkState::Broken, Moment::from_secs(2));
+        assert_eq!(link.broken_at(), Some(Moment::from_secs(1)));
         assert_eq!(link.own_state(), LinkState::Up);
-        assert!(!link.has_responded_since(secs(0)));
+        assert!(!link.has_responded_since(Moment::from_secs(0)));
     }
 
     #[test]
     fn short_outages_add_up_unless_they_are_rare() {
         let mut link = working();
-        link.host_responded(secs(0), secs(1), secs(1));
-        assert_eq!(link.silence_limit(secs(1)), secs(2));
-        assert_eq!(link.silence_limit(secs(11)), secs(3));
+        link.host_responded(secs(0), secs(1), Moment::from_secs(1));
+        assert_eq!(link.silence_limit(Moment::from_secs(1)), secs(2));
+        assert_eq!(link.silence_limit(Moment::from_secs(11)), secs(3));
 
-        link.host_responded(secs(0), secs(2), secs(2));
-        assert_eq!(link.silence_limit(secs(2)), secs(1));
+        link.host_responded(secs(0), secs(2), Moment::from_secs(2));
+        assert_eq!(link.silence_limit(Moment::from_secs(2)), secs(1));
     }
 
     #[test]
     fn full_link_gets_more_time() {
         let mut link = working();
-        link.host_responded(secs(2), secs(0), secs(2));
-        assert_eq!(link.silence_limit(secs(2)), secs(7));
+        link.host_responded(secs(2), secs(0), Moment::from_secs(2));
+        assert_eq!(link.silence_limit(Moment::from_secs(2)), secs(7));
     }
 
     #[test]
     fn follower_is_slow_only_while_slow_writes_keep_coming() {
         let mut link = working();
-        link.delayed_write(secs(2), secs(1));
-        link.delayed_write(secs(2), secs(20));
-        assert!(!link.is_slow(secs(20)));
+        link.delayed_write(secs(2), Moment::from_secs(1));
+        link.delayed_write(secs(2), Moment::from_secs(20));
+        assert!(!link.is_slow(Moment::from_secs(20)));
 
-        link.delayed_write(secs(2), secs(25));
-        assert!(link.is_slow(secs(25)));
-        assert!(!link.is_slow(secs(36)));
+        link.delayed_write(secs(2), Moment::from_secs(25));
+        assert!(link.is_slow(Moment::from_secs(25)));
+        assert!(!link.is_slow(Moment::from_secs(36)));
     }
 }

@@ -1,10 +1,8 @@
 //! Lets consumers read from followers (KIP-392). It chooses the replica that the leader recommends to a
 //! consumer, and decides how a follower responds (rule C3). This module does no I/O.
 
-use std::time::Duration;
-
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerId, Offset};
+use ketcd_base::types::{BrokerId, Moment, Offset};
 use ketcd_metadata::image::ClusterImage;
 
 /// A follower that has the records at a consumer's fetch offset.
@@ -14,7 +12,7 @@ pub struct ReplicaView {
     /// The follower's log end offset at its last fetch.
     pub log_end: Offset,
     /// The last time at which the follower had all records of the leader.
-    pub caught_up_at: Option<Duration>,
+    pub caught_up_at: Option<Moment>,
 }
 
 /// The location of a consumer, from its request and its connection.
@@ -148,7 +146,7 @@ mod tests {
         let holders = holders.iter().map(|(id, log_end, caught_up_at)| ReplicaView {
             id: BrokerId(*id),
             log_end: at(*log_end),
-            caught_up_at: Some(Duration::from_millis(*caught_up_at)),
+            caught_up_at: Some(Moment::from_millis(*caught_up_at)),
         });
         let place = ClientMetadata { rack, listener: "plaintext" };
         nearest(&image(), BrokerId(leader), place, holders).map(BrokerId::get)

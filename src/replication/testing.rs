@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use ketcd_base::types::mutation::guarded;
-use ketcd_base::types::{BrokerEpoch, BrokerId, ControllerEpoch, Offset, PartitionEpoch, TopicId};
+use ketcd_base::types::{BrokerEpoch, BrokerId, ControllerEpoch, Moment, Offset, PartitionEpoch, TopicId};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
@@ -185,22 +185,22 @@ impl World {
             rules(min_isr),
             at(log_end),
             at(high_watermark),
-            Duration::ZERO,
+            Moment::BOOT,
         )
     }
 
     /// Applies the current image to `leader`.
-    pub fn show(&self, leader: &mut Leader, min_isr: usize, now: Duration) {
+    pub fn show(&self, leader: &mut Leader, min_isr: usize, now: Moment) {
         leader.observe(self.state(), &self.image, rules(min_isr), now);
     }
 
     /// The change that `leader` proposes.
-    pub fn wants(&self, leader: &Leader, now: Duration) -> Option<PartitionChange> {
+    pub fn wants(&self, leader: &Leader, now: Moment) -> Option<PartitionChange> {
         leader.propose(self.image.at(topic(), 0), now)
     }
 
     /// `leader` proposes a change, gets its outcome, and applies the new image.
-    pub fn changes(&mut self, leader: &mut Leader, min_isr: usize, now: Duration) -> PartitionOutcome {
+    pub fn changes(&mut self, leader: &mut Leader, min_isr: usize, now: Moment) -> PartitionOutcome {
         let change = self.wants(leader, now).expect("the leader proposes a change");
         leader.sent(&change);
         let outcome = self.submit(&change);

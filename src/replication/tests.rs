@@ -2,9 +2,8 @@
 //! images, and each partition record and high watermark must keep the rules.
 
 use std::collections::BTreeSet;
-use std::time::Duration;
 
-use ketcd_base::types::{BrokerId, Offset};
+use ketcd_base::types::{BrokerId, Moment, Offset};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{PartitionImage, ReplicaData};
 use ketcd_metadata::txn::partitions::PartitionChange;
@@ -62,7 +61,7 @@ struct Run {
     past: Vec<World>,
     leader: Option<Leader>,
     min_isr: usize,
-    now: Duration,
+    now: Moment,
     log_end: i64,
     /// Each follower's log end offset, as its fetches in this leader epoch and broker epoch show it.
     ends: [Option<i64>; 5],
@@ -80,7 +79,7 @@ impl Run {
             past: Vec::new(),
             leader: None,
             min_isr: 2,
-            now: secs(0),
+            now: Moment::from_secs(0),
             log_end: 10,
             ends: [None; 5],
             sent: None,

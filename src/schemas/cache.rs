@@ -4,6 +4,7 @@ use std::collections::HashMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
 use ketcd_base::types::clock::Clock;
 use parking_lot::Mutex;
 use tokio::sync::OnceCell;
@@ -36,7 +37,7 @@ struct State {
 
 struct LookupFailure {
     reason: SchemaError,
-    until: Duration,
+    until: Moment,
 }
 
 impl Cache {
@@ -80,10 +81,10 @@ impl Cache {
     }
 
     fn failure(&self, reason: SchemaError) -> LookupFailure {
-        LookupFailure { reason, until: self.clock.elapsed() + FAILURE_KEPT }
+        LookupFailure { reason, until: self.clock.moment() + FAILURE_KEPT }
     }
 
     fn is_over(&self, failure: &LookupFailure) -> bool {
-        self.clock.elapsed() >= failure.until
+        self.clock.moment() >= failure.until
     }
 }

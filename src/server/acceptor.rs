@@ -10,7 +10,7 @@ use ketcd_base::net::loopback;
 use ketcd_base::sys;
 use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::labels::CloseLabel;
-use ketcd_base::types::task;
+use ketcd_base::types::{Moment, task};
 use ketcd_base::warn;
 use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::share::sessions::ShareConnection;
@@ -102,8 +102,7 @@ impl Acceptor {
         let ServerOptions { clock, connection_limits, connections_burst, .. } = &self.shared.options;
         let mut limits = connection_limits.clone();
         let rate = f64::from(limits.borrow_and_update().per_second);
-        let pause =
-            self.shared.accepted.lock().add_with_burst(1.0, rate, *connections_burst, clock.elapsed());
+        let pause = self.shared.accepted.lock().add_with_burst(1.0, rate, *connections_burst, clock.moment());
         if !pause.is_zero() {
             tokio::select! {
                 () = tokio::time::sleep(pause) => {}
@@ -112,9 +111,9 @@ impl Acceptor {
         }
     }
 
-    fn log_error(&self, error: &io::Error, last_line: &mut Option<Duration>) {
-        let now = self.shared.options.clock.elapsed();
-        if last_line.is_some_and(|last| now.saturating_sub(last) < ERROR_LINE_INTERVAL) {
+    fn log_error(&self, error: &io::Error, last_line: &mut Option<Moment>) {
+        let now = self.shared.options.clock.moment();
+        if last_line.is_some_and(|last| now - last < ERROR_LINE_INTERVAL) {
             return;
         }
         *last_line = Some(now);

@@ -79,7 +79,7 @@ impl CloseEvent {
             debug!(%listener, %peer, reason = self.because.name(), "connection closed");
             return;
         };
-        let now = shared.options.clock.elapsed();
+        let now = shared.options.clock.moment();
         let Some(kept_back) = shared.close_log.admit((peer.ip(), self.hint), now) else { return };
         if self.because == CloseLabel::Panic {
             error!(%listener, %peer, reason = what, kept_back, help = self.hint, "closed a connection");

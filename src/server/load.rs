@@ -7,6 +7,8 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
+
 /// The load is the average over this time.
 const INTERVAL: Duration = Duration::from_millis(100);
 /// Above this part of one core, requests would begin to wait for each other on one thread.
@@ -28,19 +30,19 @@ pub(super) struct ThreadTimes {
 /// The load of all data threads together.
 #[derive(Debug, Default)]
 pub(super) struct Load {
-    interval_start: Duration,
+    interval_start: Moment,
     in_interval: ThreadTimes,
     /// Until when each connection stays on its own thread.
-    spread_until: Duration,
-    full_until: Duration,
+    spread_until: Moment,
+    full_until: Moment,
 }
 
 impl Load {
     /// Adds the times of a thread since its last call.
-    pub(super) fn add(&mut self, times: ThreadTimes, now: Duration) {
+    pub(super) fn add(&mut self, times: ThreadTimes, now: Moment) {
         self.in_interval.running += times.running;
         self.in_interval.waiting += times.waiting;
-        let elapsed = now.saturating_sub(self.interval_start);
+        let elapsed = now - self.interval_start;
         if elapsed < INTERVAL {
             return;
         }
@@ -57,11 +59,11 @@ impl Load {
         }
     }
 
-    pub(super) fn fits_one_thread(&self, now: Duration) -> bool {
+    pub(super) fn fits_one_thread(&self, now: Moment) -> bool {
         now >= self.spread_until
     }
 
-    pub(super) fn are_cores_full(&self, now: Duration) -> bool {
+    pub(super) fn are_cores_full(&self, now: Moment) -> bool {
         now < self.full_until
     }
 }
@@ -74,7 +76,7 @@ mod tests {
     /// a core together.
     fn fits(percents: impl IntoIterator<Item = u32>) -> Vec<bool> {
         let mut load = Load::default();
-        let mut now = Duration::ZERO;
+        let mut now = Moment::BOOT;
         let interval = |percent| {
             for _thread in 0..2 {
                 now += INTERVAL / 2;
@@ -102,11 +104,11 @@ mod tests {
     fn cores_are_full_while_the_threads_wait_longer_than_they_run() {
         let mut load = Load::default();
         let running = INTERVAL / 4;
-        load.add(ThreadTimes { running, waiting: running / 2 }, INTERVAL);
-        assert!(!load.are_cores_full(INTERVAL));
+        load.add(ThreadTimes { running, waiting: running / 2 }, Moment::after_boot(INTERVAL));
+        assert!(!load.are_cores_full(Moment::after_boot(INTERVAL)));
 
-        load.add(ThreadTimes { running, waiting: running * 2 }, INTERVAL * 2);
-        assert!(load.are_cores_full(INTERVAL * 2));
-        assert!(!load.are_cores_full(INTERVAL * 2 + FULL_FOR));
+        load.add(ThreadTimes { running, waiting: running * 2 }, Moment::after_boot(INTERVAL * 2));
+        assert!(load.are_cores_full(Moment::after_boot(INTERVAL * 2)));
+        assert!(!load.are_cores_full(Moment::after_boot(INTERVAL * 2 + FULL_FOR)));
     }
 }

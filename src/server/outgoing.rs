@@ -10,7 +10,7 @@ use std::time::Duration;
 use bytes::{Buf as _, Bytes};
 use ketcd_base::sys::files::{pages, sendfile::MappedFile};
 use ketcd_base::sys::socket::send_flags;
-use ketcd_base::types::task;
+use ketcd_base::types::{Moment, task};
 use ketcd_handlers::Response;
 use ketcd_security::stream::{self, Stream};
 use smallvec::SmallVec;
@@ -49,7 +49,7 @@ pub(super) struct Outgoing {
     chunks: VecDeque<Chunk>,
     size_bytes: usize,
     /// The time of the first write since the queue was empty.
-    writes_since: Option<Duration>,
+    writes_since: Option<Moment>,
     /// Reads evicted pages of the first chunks again.
     loading: Option<task::Output<io::Result<()>>>,
 }
@@ -71,7 +71,7 @@ impl Outgoing {
         &mut self,
         cx: &mut Context<'_>,
         to: &mut impl Destination,
-        now: Duration,
+        now: Moment,
         bytes_max: usize,
     ) -> Poll<io::Result<usize>> {
         // Only a reader that is behind gets records from a file. These records may have been read ahead long
@@ -217,7 +217,7 @@ mod tests {
         let mut client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
         let mut stream: Stream = stream::Plain(listener.accept().await.unwrap().0);
         let mut outgoing = Outgoing::default();
-        let mut now = Duration::ZERO;
+        let mut now = Moment::BOOT;
         let mut received = Vec::new();
         outgoing.push(response);
         let send = async move {

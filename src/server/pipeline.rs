@@ -11,6 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::BoxFuture;
 use ketcd_base::telemetry::metrics::{self, Flow};
+use ketcd_base::types::Moment;
 use ketcd_broker::requests::reservation::Reservation;
 use ketcd_handlers::{CloseReason, Concurrency, Response};
 
@@ -27,15 +28,15 @@ pub(super) const WRITE_BYTES_MAX: usize = 1 << 20;
 struct InFlightRequest {
     api_key: i16,
     concurrency: Concurrency,
-    received_at: Duration,
+    received_at: Moment,
     response: Option<Response>,
 }
 
 /// Resizes a reservation to its response and returns the time, or refuses the response. The pipeline calls it
 /// only for a response that exceeds the connection's own bytes.
-pub(super) trait Resize: Fn(&mut Reservation, &Response) -> Result<Duration, CloseReason> {}
+pub(super) trait Resize: Fn(&mut Reservation, &Response) -> Result<Moment, CloseReason> {}
 
-impl<F: Fn(&mut Reservation, &Response) -> Result<Duration, CloseReason>> Resize for F {}
+impl<F: Fn(&mut Reservation, &Response) -> Result<Moment, CloseReason>> Resize for F {}
 
 /// The result of a write.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -128,7 +129,7 @@ impl Pipeline {
     pub(super) fn push_ready(
         &mut self,
         api_key: i16,
-        received_at: Duration,
+        received_at: Moment,
         mut response: Response,
         reservation: Reservation,
         resize: &impl Resize,
@@ -144,7 +145,7 @@ impl Pipeline {
         &mut self,
         api_key: i16,
         concurrency: Concurrency,
-        received_at: Duration,
+        received_at: Moment,
         holds: RequestHolds,
         response: BoxFuture<'static, Result<Response, CloseReason>>,
     ) {
@@ -226,11 +227,11 @@ impl Pipeline {
     }
 
     /// Queues the responses that are next in order, at most the bytes of one poll.
-    fn queue_ready(&mut self, now: Duration) {
+    fn queue_ready(&mut self, now: Moment) {
         while self.outgoing.size_bytes() < WRITE_BYTES_MAX {
             let Some(slot) = self.slots.front_mut() else { return };
             let Some(response) = slot.response.take() else { return };
-            metrics::request_done(slot.api_key, now.saturating_sub(slot.received_at));
+            metrics::request_done(slot.api_key, now - slot.received_at);
 
             self.waiting_bytes -= response.size_bytes();
             self.outgoing.push(response);
@@ -245,7 +246,7 @@ impl Pipeline {
         &mut self,
         cx: &mut Context<'_>,
         stream: &mut impl Destination,
-        now: Duration,
+        now: Moment,
         allowance: &mut usize,
     ) -> io::Result<Written> {
         loop {
@@ -289,12 +290,12 @@ mod tests {
         RequestHolds { frame_bytes: 10, ..RequestHolds::default() }
     }
 
-    fn admit(_: &mut Reservation, _: &Response) -> Result<Duration, CloseReason> {
-        Ok(Duration::ZERO)
+    fn admit(_: &mut Reservation, _: &Response) -> Result<Moment, CloseReason> {
+        Ok(Moment::BOOT)
     }
 
     fn push(pipeline: &mut Pipeline, response: Response) {
-        pipeline.push_ready(0, Duration::ZERO, response, Reservation::default(), &admit).unwrap();
+        pipeline.push_ready(0, Moment::BOOT, response, Reservation::default(), &admit).unwrap();
     }
 
     fn respond(text: &'static str) -> Response {
@@ -306,7 +307,7 @@ mod tests {
         let mut out = Vec::new();
         let mut allowance = WRITE_BYTES_MAX;
         pipeline.poll_responses(&mut cx, &admit).unwrap();
-        pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
+        pipeline.poll_write(&mut cx, &mut out, Moment::BOOT, &mut allowance).unwrap();
         String::from_utf8(out).unwrap()
     }
 
@@ -318,7 +319,7 @@ mod tests {
         pipeline.push_pending(
             0,
             Concurrency::Append,
-            Duration::ZERO,
+            Moment::BOOT,
             frame(),
             Box::pin(async { Ok(receive.await.unwrap()) }),
         );
@@ -336,7 +337,7 @@ mod tests {
         let mut pipeline = Pipeline::default();
         let (send, receive) = tokio::sync::oneshot::channel::<Response>();
         let older = Box::pin(async { Ok(receive.await.unwrap()) });
-        pipeline.push_pending(1, Concurrency::Read, Duration::ZERO, frame(), older);
+        pipeline.push_pending(1, Concurrency::Read, Moment::BOOT, frame(), older);
         push(&mut pipeline, Bytes::from(vec![0; WRITE_BYTES_MAX]).into());
         assert_eq!(written(&mut pipeline), "");
         assert_eq!(pipeline.unsent().reservations(), 1);
@@ -372,10 +373,10 @@ mod tests {
         }
         let mut out = Vec::new();
         let mut allowance = WRITE_BYTES_MAX;
-        let end = pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
+        let end = pipeline.poll_write(&mut cx, &mut out, Moment::BOOT, &mut allowance).unwrap();
         assert_eq!((end, out.len()), (Written::Yielded, WRITE_BYTES_MAX));
         allowance = WRITE_BYTES_MAX;
-        let end = pipeline.poll_write(&mut cx, &mut out, Duration::ZERO, &mut allowance).unwrap();
+        let end = pipeline.poll_write(&mut cx, &mut out, Moment::BOOT, &mut allowance).unwrap();
         assert_eq!((end, out.len()), (Written::All, 2_000_000));
         assert!(
             (0..5u8).all(|byte| out[usize::from(byte) * 400_000..][..400_000].iter().all(|b| *b == byte))
@@ -388,7 +389,7 @@ mod tests {
         pipeline.push_pending(
             7,
             Concurrency::Append,
-            Duration::ZERO,
+            Moment::BOOT,
             frame(),
             Box::pin(async { panic!("boom {}", 1) }),
         );
@@ -404,8 +405,8 @@ mod tests {
         let reason = CloseReason::Unencodable { api: "Fetch" };
         let first = async { Ok(receive.await.unwrap()) };
         let failing = std::future::ready(Err(reason.clone()));
-        pipeline.push_pending(0, Concurrency::Append, Duration::ZERO, frame(), Box::pin(first));
-        pipeline.push_pending(1, Concurrency::Append, Duration::ZERO, frame(), Box::pin(failing));
+        pipeline.push_pending(0, Concurrency::Append, Moment::BOOT, frame(), Box::pin(first));
+        pipeline.push_pending(1, Concurrency::Append, Moment::BOOT, frame(), Box::pin(failing));
         push(&mut pipeline, respond("never sent"));
         assert_eq!(written(&mut pipeline), "");
         assert_eq!(pipeline.take_closing(), Some(reason));
@@ -422,7 +423,7 @@ mod tests {
             let mut pipeline = Pipeline::default();
             let (send, receive) = tokio::sync::oneshot::channel::<Response>();
             let later = async { Ok(receive.await.unwrap()) };
-            pipeline.push_pending(0, first, Duration::ZERO, frame(), Box::pin(later));
+            pipeline.push_pending(0, first, Moment::BOOT, frame(), Box::pin(later));
             let admitted = [Exclusive, Append, Read].map(|next| pipeline.admits(next));
             send.send(respond("a")).unwrap();
             assert_eq!(written(&mut pipeline), "a");

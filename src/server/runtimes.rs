@@ -70,7 +70,7 @@ struct SharedLoad {
 
 impl SharedLoad {
     fn add(&self, times: ThreadTimes) {
-        let now = Clock::system().elapsed();
+        let now = Clock::system().moment();
         let mut load = self.load.lock();
         load.add(times, now);
         self.are_cores_full.store(load.are_cores_full(now), Ordering::Relaxed);

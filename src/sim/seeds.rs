@@ -233,14 +233,14 @@ pub fn replay(target: &str, seed: u64, bug: Option<Mutation>) -> String {
 /// Checks that `seeds` keep every invariant, and that they exercise every kind of event.
 fn assert_invariants(seeds: Range<u64>) {
     let clock = Clock::system();
-    let begun = clock.elapsed();
+    let begun = clock.moment();
     let from = seeds.start;
     let count = seeds.end - seeds.start;
     let (failed, did) = search_cluster(seeds, seeded_bug());
     if let Some((seed, why)) = failed {
         panic!("seed {seed}: {why}\n  see it: {}", replay("sim", seed, seeded_bug()));
     }
-    let seconds = clock.elapsed().saturating_sub(begun).as_secs_f64();
+    let seconds = (clock.moment() - begun).as_secs_f64();
     println!("{count} seeds in {seconds:.1} s ({:.0} seeds/s): {did:?}", count as f64 / seconds);
     let too_few = format!("too few events: {did:?}\n  see it: make sim FROM={from} SEEDS={count}");
     let each = |total: u64, at_least: u64| total >= at_least * count / 10;

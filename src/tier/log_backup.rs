@@ -154,7 +154,7 @@ impl LogRestore {
     pub async fn download(self: &Arc<Self>) -> Option<LogBackup> {
         let this = Arc::clone(self);
         let attempt = async move {
-            let began = this.storage.clock.elapsed();
+            let began = this.storage.clock.moment();
             let downloaded = this.read().await;
             TierFailure::note(&mut this.failure.lock(), downloaded.as_ref().err().cloned(), began);
             if downloaded.is_err() {

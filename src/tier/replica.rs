@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use ketcd_base::types::{Offset, TopicId};
+use ketcd_base::types::{Moment, Offset, TopicId};
 use ketcd_base::warn;
 use parking_lot::Mutex;
 
@@ -27,7 +27,7 @@ pub struct Tier {
     prefix: String,
     leader: ArcSwapOption<TierLeader>,
     /// When the download of a producer snapshot has last failed.
-    snapshot_failed_at: Mutex<Option<Duration>>,
+    snapshot_failed_at: Mutex<Option<Moment>>,
 }
 
 impl Tier {
@@ -66,14 +66,14 @@ impl Tier {
     pub async fn producer_snapshot(self: &Arc<Self>, at: Offset) -> Option<Vec<u8>> {
         // The leader's start has moved during the last wait, and would move again.
         let failed_at = *self.snapshot_failed_at.lock();
-        if failed_at.is_some_and(|at| self.storage.clock.elapsed() < at + SNAPSHOT_WITHIN) {
+        if failed_at.is_some_and(|at| self.storage.clock.moment() < at + SNAPSHOT_WITHIN) {
             return None;
         }
         let tier = Arc::clone(self);
         let download = async move { tier.download_snapshot_in_time(at).await };
         self.storage.run(download).await.unwrap_or_else(|cause| {
             warn!(folder = self.prefix, %at, %cause, "a log begins without the state of its producers");
-            *self.snapshot_failed_at.lock() = Some(self.storage.clock.elapsed());
+            *self.snapshot_failed_at.lock() = Some(self.storage.clock.moment());
             None
         })
     }
@@ -95,10 +95,10 @@ impl Tier {
 
     /// A call that fails does not show that the bucket lacks the snapshot.
     async fn download_snapshot_with_retries(&self, at: Offset) -> TierResult<Option<Vec<u8>>> {
-        let until = self.storage.clock.elapsed() + SNAPSHOT_WITHIN;
+        let until = self.storage.clock.moment() + SNAPSHOT_WITHIN;
         loop {
             match self.download_snapshot(at).await {
-                Err(TierError::Store(_)) if self.storage.clock.elapsed() + PAUSE < until => {
+                Err(TierError::Store(_)) if self.storage.clock.moment() + PAUSE < until => {
                     tokio::time::sleep(PAUSE).await;
                 }
                 outcome => return outcome,

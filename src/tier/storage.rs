@@ -135,12 +135,12 @@ impl Transfers {
     /// Waits until the rate allows for all earlier transfers, then counts this one.
     pub async fn pace(&self, bytes: usize, clock: &Clock) {
         let _first = self.queue.lock().await;
-        while let pause = self.throttle.add(0, None, clock.elapsed())
+        while let pause = self.throttle.add(0, None, clock.moment())
             && pause >= Duration::from_millis(1)
         {
             // The rate may change meanwhile.
             tokio::time::sleep(pause.min(Duration::from_secs(1))).await;
         }
-        self.throttle.add(bytes, None, clock.elapsed());
+        self.throttle.add(bytes, None, clock.moment());
     }
 }

@@ -76,7 +76,7 @@ async fn log_in(
     if let Some(reason) = why_no_login(keys, address) {
         return Err(HttpFailure::new(StatusCode::FORBIDDEN, reason));
     }
-    let attempt = Attempt { address, user: user.clone(), at: broker.cx.clock.elapsed() };
+    let attempt = Attempt { address, user: user.clone(), at: broker.cx.clock.moment() };
     if !web.sessions.lock().admits(&attempt) {
         return Err(HttpFailure::new(
             StatusCode::TOO_MANY_REQUESTS,

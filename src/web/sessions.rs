@@ -5,6 +5,7 @@ use std::collections::VecDeque;
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
 use ketcd_security::Secret;
 use ketcd_security::sasl::scram::{Hash, Verifier};
 
@@ -29,13 +30,13 @@ pub struct Session {
 pub struct Attempt {
     pub address: IpAddr,
     pub user: String,
-    pub at: Duration,
+    pub at: Moment,
 }
 
 #[derive(Debug, Default)]
 pub struct Sessions {
     /// The sessions with their expiry times, the oldest first.
-    open: VecDeque<(Session, Duration)>,
+    open: VecDeque<(Session, Moment)>,
     /// The login attempts that have not succeeded.
     attempts: Vec<Attempt>,
 }
@@ -66,7 +67,7 @@ impl Sessions {
         self.open.push_back((session, attempt.at + LIFETIME));
     }
 
-    pub fn get(&self, id: &Secret, now: Duration) -> Option<&Session> {
+    pub fn get(&self, id: &Secret, now: Moment) -> Option<&Session> {
         self.open
             .iter()
             .find(|(session, end)| session.id.equals(id) && now < *end)
@@ -83,7 +84,7 @@ mod tests {
     use super::*;
 
     fn attempt(host: u8, user: &str, second: u64) -> Attempt {
-        Attempt { address: [10, 0, 0, host].into(), user: user.to_owned(), at: Duration::from_secs(second) }
+        Attempt { address: [10, 0, 0, host].into(), user: user.to_owned(), at: Moment::from_secs(second) }
     }
 
     fn session(id: &str) -> Session {
@@ -122,7 +123,7 @@ mod tests {
         sessions.begin(&attempt(1, "ann", 0), session("a"));
         sessions.begin(&attempt(1, "ann", 0), session("b"));
         sessions.end(&"b".into());
-        let is_open = |id: &str, second| sessions.get(&id.into(), Duration::from_secs(second)).is_some();
+        let is_open = |id: &str, second| sessions.get(&id.into(), Moment::from_secs(second)).is_some();
         assert_eq!(
             [is_open("a", 3_599), is_open("a", 3_600), is_open("b", 0), is_open("", 0)],
             [true, false, false, false]

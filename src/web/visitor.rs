@@ -72,7 +72,7 @@ impl FromRequestParts<Arc<WebState>> for Visitor {
 /// A session ends when its user is deleted or gets another password.
 fn user_of(web: &WebState, broker: &Broker, session: &Secret, address: IpAddr) -> Option<String> {
     let sessions = web.sessions.lock();
-    let session = sessions.get(session, broker.cx.clock.elapsed())?;
+    let session = sessions.get(session, broker.cx.clock.moment())?;
     let is_valid = session.credential == users::plain_verifier(&broker.image(), &session.user);
     (is_valid && why_no_login(broker.broker_config(), address).is_none()).then(|| session.user.clone())
 }

@@ -8,7 +8,7 @@ use ketcd::broker::fetch::session::{
     FetchPartition, FetchSessions, SessionContext, SessionError, SessionRequest,
 };
 use ketcd::replication::fetch_waiter::{PartitionKey, TopicKey};
-use ketcd::types::Offset;
+use ketcd::types::{Moment, Offset};
 
 use super::log_fixture::topic_id;
 
@@ -28,7 +28,7 @@ struct SessionModel {
 pub fn run(data: &[u8]) {
     let sessions = FetchSessions::new(SESSIONS_MAX, BYTES_MAX);
     let mut known: Vec<SessionModel> = Vec::new();
-    let mut now = Duration::ZERO;
+    let mut now = Moment::BOOT;
     for &[who, epoch, seconds, named, forgotten, flags] in data.as_chunks().0 {
         now += Duration::from_secs(seconds.into());
         let at = usize::from(who) % (known.len() + 1);

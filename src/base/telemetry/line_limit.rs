@@ -7,6 +7,8 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
+use crate::types::Moment;
+
 /// Minimum time between two lines about a client.
 const LINE_INTERVAL: Duration = Duration::from_secs(1);
 
@@ -16,7 +18,7 @@ const PEERS_MAX: usize = 1024;
 
 #[derive(Debug, Clone, Copy)]
 struct LineState {
-    last_line: Duration,
+    last_line: Moment,
     kept_back: u32,
 }
 
@@ -35,10 +37,10 @@ impl<K> Default for LineLimit<K> {
 impl<K: Hash + Eq> LineLimit<K> {
     /// Whether a line about `peer` may be logged `now`. If so, returns the number of lines suppressed since
     /// the last one.
-    pub fn admit(&self, peer: K, now: Duration) -> Option<u32> {
+    pub fn admit(&self, peer: K, now: Moment) -> Option<u32> {
         let mut peers = self.peers.lock();
         if let Some(known) = peers.get_mut(&peer) {
-            if now.saturating_sub(known.last_line) < LINE_INTERVAL {
+            if now - known.last_line < LINE_INTERVAL {
                 known.kept_back = known.kept_back.saturating_add(1);
                 return None;
             }
@@ -46,7 +48,7 @@ impl<K: Hash + Eq> LineLimit<K> {
             return Some(std::mem::take(&mut known.kept_back));
         }
         if peers.len() >= PEERS_MAX {
-            peers.retain(|_, known| now.saturating_sub(known.last_line) < LINE_INTERVAL);
+            peers.retain(|_, known| now - known.last_line < LINE_INTERVAL);
             if peers.len() >= PEERS_MAX {
                 return None;
             }
@@ -69,7 +71,7 @@ mod tests {
     #[test]
     fn peer_gets_one_line_per_second_with_the_number_of_suppressed_ones() {
         let log = LineLimit::default();
-        let at = Duration::from_millis;
+        let at = Moment::from_millis;
         assert_eq!(log.admit(peer(1), at(10_000)), Some(0));
         assert_eq!(log.admit(peer(1), at(10_500)), None);
         assert_eq!(log.admit(peer(1), at(10_999)), None);
@@ -81,9 +83,9 @@ mod tests {
     fn the_memory_of_peers_is_bounded() {
         let log = LineLimit::default();
         for n in 0..5_000u32 {
-            log.admit(IpAddr::from(n.to_be_bytes()), Duration::from_secs(1));
+            log.admit(IpAddr::from(n.to_be_bytes()), Moment::from_secs(1));
         }
         assert!(log.peers.lock().len() <= PEERS_MAX);
-        assert_eq!(log.admit(peer(1), Duration::from_secs(3)), Some(0));
+        assert_eq!(log.admit(peer(1), Moment::from_secs(3)), Some(0));
     }
 }

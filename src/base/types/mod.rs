@@ -40,7 +40,7 @@ pub mod text;
 pub mod throttle;
 pub mod words;
 
-pub use clock::{Clock, Millis};
+pub use clock::{AtomicMoment, Clock, Millis, Moment};
 pub use enumeration::enumeration;
 pub use ids::{
     BrokerEpoch, BrokerId, ControllerEpoch, LeaderEpoch, Offset, PartitionEpoch, Producer, ProducerEpoch,

@@ -2,21 +2,22 @@
 
 use std::time::Duration;
 
+use crate::types::Moment;
+
 use parking_lot::Mutex;
 
-/// The amount that was used beyond what the rate has allowed so far. Times are readings of one monotonic
-/// clock.
+/// The amount that was used beyond what the rate has allowed so far.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct Throttle {
     amount: f64,
     per_second: f64,
-    since: Duration,
+    since: Moment,
 }
 
 impl Throttle {
     /// Counts `amount` at the time `now`. Returns how long to pause so that `per_second` is used on average.
     /// Idle time earns no credit.
-    pub fn add(&mut self, amount: f64, per_second: f64, now: Duration) -> Duration {
+    pub fn add(&mut self, amount: f64, per_second: f64, now: Moment) -> Duration {
         *self = Self { amount: self.left(now) + amount, per_second, since: now };
         match self.amount {
             0.0 => Duration::ZERO,
@@ -27,13 +28,7 @@ impl Throttle {
     /// Counts `amount` against a Kafka quota at the time `now`, and returns how long to pause. What the rate
     /// `per_second` allows within `burst` may be used without a pause. `burst` is also the longest pause, so
     /// an excess that would need a longer pause is not counted.
-    pub fn add_with_burst(
-        &mut self,
-        amount: f64,
-        per_second: f64,
-        burst: Duration,
-        now: Duration,
-    ) -> Duration {
+    pub fn add_with_burst(&mut self, amount: f64, per_second: f64, burst: Duration, now: Moment) -> Duration {
         self.add(amount, per_second, now);
         let at_once = per_second * burst.as_secs_f64();
         self.amount = self.amount.min(at_once * 2.0);
@@ -42,8 +37,8 @@ impl Throttle {
     }
 
     /// The amount that still counts at the time `now`.
-    pub fn left(&self, now: Duration) -> f64 {
-        (self.amount - now.saturating_sub(self.since).as_secs_f64() * self.per_second).max(0.0)
+    pub fn left(&self, now: Moment) -> f64 {
+        (self.amount - (now - self.since).as_secs_f64() * self.per_second).max(0.0)
     }
 }
 
@@ -70,7 +65,7 @@ impl SharedThrottle {
 
     /// Counts `bytes` at the time `now`, and returns how long to pause to keep to the rate. With a `burst`,
     /// what the rate allows within that time needs no pause (see [`Throttle::add_with_burst`]).
-    pub fn add(&self, bytes: usize, burst: Option<Duration>, now: Duration) -> Duration {
+    pub fn add(&self, bytes: usize, burst: Option<Duration>, now: Moment) -> Duration {
         let RatedThrottle { bytes_per_second, throttle } = &mut *self.0.lock();
         match burst {
             Some(burst) => throttle.add_with_burst(bytes as f64, *bytes_per_second, burst, now),
@@ -83,8 +78,8 @@ impl SharedThrottle {
 mod tests {
     use super::*;
 
-    const fn at(millis: u64) -> Duration {
-        Duration::from_millis(1_000_000 + millis)
+    const fn at(millis: u64) -> Moment {
+        Moment::from_millis(1_000_000 + millis)
     }
 
     #[test]
@@ -101,7 +96,7 @@ mod tests {
     fn kafkas_default_rate_does_not_limit() {
         let mut throttle = Throttle::default();
         for rate in [f64::MAX, f64::INFINITY] {
-            assert_eq!(throttle.add(1e9, rate, Duration::ZERO), Duration::ZERO);
+            assert_eq!(throttle.add(1e9, rate, Moment::BOOT), Duration::ZERO);
         }
     }
 
@@ -118,7 +113,7 @@ mod tests {
     fn records_wait_until_the_rate_allows_for_sent_bytes() {
         let throttle = SharedThrottle::default();
         let burst = Duration::from_secs(10);
-        let add = |bytes, seconds| throttle.add(bytes, Some(burst), Duration::from_secs(seconds));
+        let add = |bytes, seconds| throttle.add(bytes, Some(burst), Moment::from_secs(seconds));
         assert_eq!(add(1 << 40, 0), Duration::ZERO, "without a limit");
         throttle.set_rate(0.0);
         assert_eq!(add(0, 0), burst, "a rate of 0 allows nothing");
@@ -133,7 +128,7 @@ mod tests {
     fn client_may_use_burst_at_once_and_then_pauses() {
         let mut usage = Throttle::default();
         let burst = Duration::from_secs(10);
-        let at = |seconds: u64| Duration::from_secs(100 + seconds);
+        let at = |seconds: u64| Moment::from_secs(100 + seconds);
         assert_eq!(usage.add_with_burst(1000.0, 100.0, burst, at(0)), Duration::ZERO);
         assert_eq!(usage.add_with_burst(100.0, 100.0, burst, at(0)), Duration::from_secs(1));
         assert_eq!(usage.add_with_burst(0.0, 100.0, burst, at(1)), Duration::ZERO);

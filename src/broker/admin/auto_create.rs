@@ -6,7 +6,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ketcd_base::types::throttle::Throttle;
-use ketcd_base::types::{TopicId, TopicName};
+use ketcd_base::types::{Moment, TopicId, TopicName};
 use ketcd_metadata::image::ClusterImage;
 use parking_lot::Mutex;
 
@@ -25,9 +25,9 @@ pub struct AutoCreations(Mutex<Throttle>);
 
 impl AutoCreations {
     /// How many of `wanted` topics one request may create at `now`, a time of
-    /// [`ketcd_base::types::Clock::elapsed`]. They count as created.
+    /// [`ketcd_base::types::Clock::moment`]. They count as created.
     #[allow(clippy::cast_possible_truncation, reason = "at most REQUEST_MAX")]
-    pub fn admit(&self, wanted: usize, now: Duration) -> usize {
+    pub fn admit(&self, wanted: usize, now: Moment) -> usize {
         let mut created = self.0.lock();
         let free = PER_SECOND * BURST.as_secs_f64() - created.left(now);
         let taken = wanted.min(REQUEST_MAX).min(free as usize);
@@ -44,7 +44,7 @@ impl AutoCreations {
 #[derive(Debug, Default)]
 pub struct MirrorNames(
     /// Each name has the time at which its mirror was deleted, or `None` while the mirror exists.
-    Mutex<BTreeMap<TopicName, Option<Duration>>>,
+    Mutex<BTreeMap<TopicName, Option<Moment>>>,
 );
 
 impl MirrorNames {
@@ -54,7 +54,7 @@ impl MirrorNames {
         before: &ClusterImage,
         image: &ClusterImage,
         changed: &BTreeSet<TopicId>,
-        now: Duration,
+        now: Moment,
     ) {
         let mut names = self.0.lock();
         let mut has_deletion = false;
@@ -76,13 +76,13 @@ impl MirrorNames {
         }
     }
 
-    pub fn has(&self, name: &str, now: Duration) -> bool {
+    pub fn has(&self, name: &str, now: Moment) -> bool {
         self.0.lock().get(name).is_some_and(|deleted_at| is_kept(*deleted_at, now))
     }
 }
 
-fn is_kept(deleted_at: Option<Duration>, now: Duration) -> bool {
-    deleted_at.is_none_or(|at| now.saturating_sub(at) < MIRROR_NAME_KEPT)
+fn is_kept(deleted_at: Option<Moment>, now: Moment) -> bool {
+    deleted_at.is_none_or(|at| now - at < MIRROR_NAME_KEPT)
 }
 
 #[cfg(test)]
@@ -92,7 +92,7 @@ mod tests {
     #[test]
     fn automatic_topic_creation_is_limited_per_request_and_per_second() {
         let creations = AutoCreations::default();
-        let at = Duration::from_secs;
+        let at = Moment::from_secs;
         let mut made = 0;
         for _ in 0..10 {
             let taken = creations.admit(20_000, at(0));

@@ -5,6 +5,7 @@ use std::hash::{BuildHasher as _, RandomState};
 use std::net::IpAddr;
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
 use ketcd_base::types::quota::{Quota, QuotaEntity, QuotaName};
 use ketcd_base::types::throttle::Throttle;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
@@ -48,7 +49,7 @@ struct Clients {
 
 impl Quotas {
     /// Counts `amount`. Returns how long the client must pause.
-    fn add(&self, limit: &Limit, amount: f64, now: Duration) -> Duration {
+    fn add(&self, limit: &Limit, amount: f64, now: Moment) -> Duration {
         let mut clients = self.0.lock();
         let Clients { usage, hasher, forgets_at } = &mut *clients;
         if usage.len() > CLIENTS_KEPT.max(*forgets_at) {
@@ -88,7 +89,7 @@ impl Auth {
 
     /// Counts `amount` against a quota. Returns how long the client must pause.
     pub fn count(&self, limit: &Limit, amount: f64) -> Duration {
-        self.quotas.add(limit, amount, self.cx.clock.elapsed())
+        self.quotas.add(limit, amount, self.cx.clock.moment())
     }
 
     /// Replaces the quotas of `entity` by those that `change` returns.

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ketcd_base::info;
 use ketcd_base::types::clock::{JUMP_COUNTS_AFTER, are_equal};
-use ketcd_base::types::{BrokerId, Millis};
+use ketcd_base::types::{BrokerId, Millis, Moment};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -32,7 +32,7 @@ struct Reading {
     boot_ms: Millis,
     /// How far this broker's clock was ahead of it.
     ahead_ms: Millis,
-    at: Duration,
+    at: Moment,
 }
 
 /// Compares the clocks until `stop`.
@@ -56,9 +56,9 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
 
 impl BrokerContext {
     /// Notes the time in a broker's response to a request that was sent at `sent`.
-    pub(crate) fn note_clock(&self, broker: BrokerId, now_ms: Millis, sent: Duration) {
-        let at = self.clock.elapsed();
-        if at.saturating_sub(sent) <= ROUND_TRIP_MAX {
+    pub(crate) fn note_clock(&self, broker: BrokerId, now_ms: Millis, sent: Moment) {
+        let at = self.clock.moment();
+        if at - sent <= ROUND_TRIP_MAX {
             let ahead_ms = self.clock.now_ms().saturating_sub(now_ms);
             self.other_clocks
                 .0
@@ -69,7 +69,7 @@ impl BrokerContext {
     }
 
     fn compare_clocks(&self) {
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let image = self.image();
         let is_only_broker = image.broker_meta.keys().all(|id| *id == self.id());
 

@@ -5,7 +5,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerId, Clock};
+use ketcd_base::types::{BrokerId, Clock, Moment};
 use ketcd_base::{info, warn};
 use ketcd_client::reports::LinkReport;
 use ketcd_replication::links::{Link, LinkState, LinkTable};
@@ -44,7 +44,7 @@ struct Peer {
     stalled_fetches: Arc<()>,
     report: Option<LinkReport>,
     /// When a report has last said that it lacks etcd.
-    lacked_etcd_at: Option<Duration>,
+    lacked_etcd_at: Option<Moment>,
     /// Unlike the report, this stays when the process ends.
     is_asked_to_stop: bool,
     /// Why the link broke last.
@@ -93,14 +93,14 @@ impl Links {
     /// Returns the last report of a broker, if that broker has responded within `REPORT_AGE_MAX` plus
     /// `extra_time`.
     pub fn recent_report_of(&self, id: BrokerId, extra_time: Duration) -> Option<LinkReport> {
-        let since = self.clock.elapsed().saturating_sub(REPORT_AGE_MAX + extra_time);
+        let since = self.clock.moment() - (REPORT_AGE_MAX + extra_time);
         if self.to(id).has_responded_since(since) { self.report_of(id) } else { None }
     }
 
     /// Whether a broker lacks etcd, or has only found it again a little sooner than others.
     pub fn has_just_lacked_etcd(&self, id: BrokerId) -> bool {
         let lacked_at = self.peers.lock().get(&id).and_then(|peer| peer.lacked_etcd_at);
-        lacked_at.is_some_and(|at| self.clock.elapsed() < at + ETCD_FOUND_WITHIN)
+        lacked_at.is_some_and(|at| self.clock.moment() < at + ETCD_FOUND_WITHIN)
     }
 
     pub fn is_asked_to_stop(&self, id: BrokerId) -> bool {
@@ -154,7 +154,7 @@ impl Links {
             peer.report = report;
             peer.is_asked_to_stop |= report.is_some_and(|report| report.is_asked_to_stop);
             if report.is_some_and(|report| !report.has_etcd) {
-                peer.lacked_etcd_at = Some(self.clock.elapsed());
+                peer.lacked_etcd_at = Some(self.clock.moment());
             }
 
             if Arc::strong_count(&peer.stalled_fetches) > 1 {
@@ -188,7 +188,7 @@ impl Links {
     }
 
     /// Calls `change` with a link and the time. Returns the state of the link, if that has changed.
-    pub fn update(&self, id: BrokerId, change: impl FnOnce(&mut Link, Duration)) -> Option<LinkState> {
+    pub fn update(&self, id: BrokerId, change: impl FnOnce(&mut Link, Moment)) -> Option<LinkState> {
         let mut new_state = None;
         self.table.send_if_modified(|table| {
             let last_failure = table.values().filter_map(Link::broken_at).max();
@@ -196,7 +196,7 @@ impl Links {
             let Some(link) = Arc::make_mut(table).get_mut(&id) else { return false };
 
             let before = link.clone();
-            change(link, self.clock.elapsed());
+            change(link, self.clock.moment());
             new_state = Some(link.state()).filter(|state| *state != before.state());
             new_state.is_some() || has_responded(link) != has_responded(&before)
         });

@@ -14,7 +14,7 @@ use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use ketcd_base::types::{BrokerEpoch, BrokerId, Clock, TopicId, TopicName, TopicPartition};
+use ketcd_base::types::{BrokerEpoch, BrokerId, Clock, Moment, TopicId, TopicName, TopicPartition};
 use ketcd_config::{BrokerConfig, Config, Dynamic, TopicConfig};
 use ketcd_coordinator::transaction::STATE_TOPIC;
 use ketcd_log::LogDirs;
@@ -270,7 +270,7 @@ impl BrokerContext {
 
     /// How long the number of brokers has been unchanged.
     pub(super) fn brokers_settled_for(&self) -> Duration {
-        self.clock.elapsed().saturating_sub(self.broker_count.lock().since)
+        self.clock.moment() - self.broker_count.lock().since
     }
 
     /// Waits for the brokers of a starting cluster: until an image `suffices`, or until the number of brokers
@@ -308,11 +308,11 @@ pub fn dynamic(image: &ClusterImage, me: BrokerId) -> Dynamic<'_> {
 #[derive(Default)]
 pub(super) struct BrokerCount {
     count: usize,
-    since: Duration,
+    since: Moment,
 }
 
 impl BrokerCount {
-    pub fn observe(&mut self, count: usize, now: Duration) {
+    pub fn observe(&mut self, count: usize, now: Moment) {
         if self.count != count {
             *self = Self { count, since: now };
         }
@@ -326,7 +326,7 @@ mod tests {
     #[test]
     fn settle_time_restarts_when_number_of_brokers_changes() {
         let mut brokers = BrokerCount::default();
-        let at = Duration::from_secs;
+        let at = Moment::from_secs;
         brokers.observe(1, at(10));
         brokers.observe(1, at(12));
         assert_eq!(brokers.since, at(10));

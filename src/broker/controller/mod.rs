@@ -16,7 +16,7 @@ use std::time::Duration;
 
 use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::labels::ElectionLabel;
-use ketcd_base::types::random;
+use ketcd_base::types::{Moment, random};
 use ketcd_base::{debug, info, warn};
 use ketcd_controller::plan::{self, ELECTIONS_MAX, Task, TaskKind};
 use ketcd_metadata::PartitionOutcome;
@@ -62,7 +62,7 @@ async fn round(
     peers: &Peers,
     image: &Arc<ClusterImage>,
     unsettled: &mut SelectedTopics,
-    balance_at: &mut Option<Duration>,
+    balance_at: &mut Option<Moment>,
 ) -> Option<Duration> {
     let cx = &*peers.cx;
     let precondition = match precondition(cx, image) {
@@ -74,11 +74,11 @@ async fn round(
     };
     let keys = &cx.broker_config().replication;
     let interval = keys.leader_imbalance_check_interval;
-    let now = cx.clock.elapsed();
-    let due = balance_at.get_or_insert(now.saturating_add(interval));
+    let now = cx.clock.moment();
+    let due = balance_at.get_or_insert(now + interval);
     let balance = keys.auto_leader_rebalance && now >= *due;
     if balance {
-        *due = now.saturating_add(interval);
+        *due = now + interval;
     }
     let planned = if balance {
         let planned = plan::plan(image, image.topics.values(), true);
@@ -95,7 +95,7 @@ async fn round(
         // As in Kafka, the next batch of leaders follows immediately, unless nothing was written.
         *due = now;
     }
-    keys.auto_leader_rebalance.then_some(due.saturating_sub(now))
+    keys.auto_leader_rebalance.then_some(*due - now)
 }
 
 /// Leaves out the elections of preferred replicas that are damaged.

@@ -5,27 +5,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{BrokerId, Moment};
 use ketcd_base::warn;
 
 /// Since when each broker has been offline, as this controller has observed it.
 #[derive(Debug, Default)]
 pub(super) struct OfflineSince {
-    since: BTreeMap<BrokerId, Duration>,
+    since: BTreeMap<BrokerId, Moment>,
     /// The brokers that have been offline for too long.
     pub gone: BTreeSet<BrokerId>,
 }
 
 impl OfflineSince {
     /// Notes which brokers are `offline` now. They are gone after `limit`; `None`: never.
-    pub fn observe(
-        &mut self,
-        offline: impl Iterator<Item = BrokerId>,
-        now: Duration,
-        limit: Option<Duration>,
-    ) {
+    pub fn observe(&mut self, offline: impl Iterator<Item = BrokerId>, now: Moment, limit: Option<Duration>) {
         self.since = offline.map(|id| (id, self.since.get(&id).copied().unwrap_or(now))).collect();
-        let is_over = |since: &Duration| limit.is_some_and(|limit| now.saturating_sub(*since) >= limit);
+        let is_over = |since: &Moment| limit.is_some_and(|limit| now - *since >= limit);
         let gone: BTreeSet<_> =
             self.since.iter().filter(|(_, since)| is_over(since)).map(|(id, _)| *id).collect();
         for id in gone.difference(&self.gone) {
@@ -37,8 +32,8 @@ impl OfflineSince {
         self.gone = gone;
     }
 
-    pub fn duration_of(&self, id: BrokerId, now: Duration) -> Duration {
-        self.since.get(&id).map_or(Duration::ZERO, |since| now.saturating_sub(*since))
+    pub fn duration_of(&self, id: BrokerId, now: Moment) -> Duration {
+        self.since.get(&id).map_or(Duration::ZERO, |since| now - *since)
     }
 }
 
@@ -51,7 +46,7 @@ mod tests {
         let mut absences = OfflineSince::default();
         let limit = Some(Duration::from_secs(10));
         let mut gone_at = |second, offline: &[i32], limit| {
-            absences.observe(offline.iter().copied().map(BrokerId), Duration::from_secs(second), limit);
+            absences.observe(offline.iter().copied().map(BrokerId), Moment::from_secs(second), limit);
             absences.gone.iter().map(|id| id.get()).collect::<Vec<_>>()
         };
         assert!(gone_at(100, &[3, 4], limit).is_empty());

@@ -11,7 +11,7 @@ use std::time::Duration;
 
 use futures_util::future::join_all;
 use ketcd_base::debug;
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{BrokerId, Moment};
 use ketcd_client::reports::{LOGS, ProblemKind, RestoredLog};
 use ketcd_log::{Extent, Unusable};
 use ketcd_metadata::image::ClusterImage;
@@ -50,17 +50,17 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
 }
 
 /// Sends the ballots that wait for no replica any more. Returns the pause before the next round.
-async fn elect(elections: &Elections, waiting_since: &mut BTreeMap<PartitionId, Duration>) -> Duration {
+async fn elect(elections: &Elections, waiting_since: &mut BTreeMap<PartitionId, Moment>) -> Duration {
     let cx = &elections.cx;
     let image = cx.image();
     let ballots = due_ballots(elections, &image);
     waiting_since.retain(|partition, _| ballots.contains_key(partition));
 
-    let now = cx.clock.elapsed();
+    let now = cx.clock.moment();
     let mut waiting = Waiting::default();
     let mut comparable = BTreeMap::new();
     for (partition, ballot) in ballots {
-        let waited = now.saturating_sub(*waiting_since.entry(partition).or_insert(now));
+        let waited = now - *waiting_since.entry(partition).or_insert(now);
         let offline = ballot.awaited_brokers(&image, waited);
         if offline.is_empty() {
             comparable.insert(partition, (ballot, waited));
@@ -84,10 +84,10 @@ async fn elect(elections: &Elections, waiting_since: &mut BTreeMap<PartitionId, 
     cx.health.set(ProblemKind::LogsNotCompared, waiting.problem(&image));
 
     if !ready.is_empty() && elections.may_campaign() {
-        let sent_at = cx.clock.elapsed();
+        let sent_at = cx.clock.moment();
         let changes = ready.iter().map(|ballot| ballot.change.clone()).collect();
         let outcomes = cx.metadata.change_partitions(changes).await;
-        report_outcomes(cx, &ready, &outcomes, cx.clock.elapsed().saturating_sub(sent_at));
+        report_outcomes(cx, &ready, &outcomes, cx.clock.moment() - sent_at);
     }
     pause
 }

@@ -58,13 +58,13 @@ fn announce(cx: &BrokerContext) {
 
 /// This runs beside [`wait`], whose requests to etcd stall during an outage.
 async fn until_all_stop_without_etcd(cx: &BrokerContext) {
-    let mut since = cx.clock.elapsed();
-    while cx.clock.elapsed() < since + ALL_KNOW_WITHIN {
+    let mut since = cx.clock.moment();
+    while cx.clock.moment() < since + ALL_KNOW_WITHIN {
         tokio::time::sleep(POLL_INTERVAL).await;
         if cx.is_etcd_reachable()
             || !linked_brokers(cx, &cx.image()).all(|other| cx.links.is_asked_to_stop(other.id))
         {
-            since = cx.clock.elapsed();
+            since = cx.clock.moment();
         }
     }
 }
@@ -72,10 +72,10 @@ async fn until_all_stop_without_etcd(cx: &BrokerContext) {
 async fn wait(elections: &Elections, limit: Duration) {
     let cx = &elections.cx;
     let mut order = StopOrder::new(cx.id(), &cx.image());
-    let begun = cx.clock.elapsed();
+    let begun = cx.clock.moment();
     let mut was_needed = false;
     loop {
-        let needed = match order.next(&cx.image(), cx.clock.elapsed().saturating_sub(begun)) {
+        let needed = match order.next(&cx.image(), cx.clock.moment() - begun) {
             Step::StopNow => return info!("all brokers were asked to stop, and none comes back: stopping"),
             Step::Wait => needed_by(cx, &cx.image()),
             Step::StopIfSafe => match try_to_leave(elections).await {

@@ -122,11 +122,11 @@ pub async fn leave(elections: &Elections, limit: Duration) {
         return;
     }
 
-    let begun = elections.cx.clock.elapsed();
+    let begun = elections.cx.clock.moment();
     let progress = AtomicUsize::new(0);
     match while_it_progresses(limit, &progress, leave_in_order(elections, &progress)).await {
         Some(Ok(handed_over)) => {
-            let took_ms = elections.cx.clock.elapsed().saturating_sub(begun).as_millis();
+            let took_ms = (elections.cx.clock.moment() - begun).as_millis();
             info!(handed_over, took_ms, "controlled shutdown: handed over all leaderships and left the ISRs");
             if handed_over > 0 {
                 tokio::time::sleep(REDIRECTED_WITHIN).await;

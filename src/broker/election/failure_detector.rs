@@ -254,7 +254,7 @@ impl Elections {
         let mut absent = self.detector.absent.lock();
         let kept = LISTED_MAX.min(self.cx.broker_config().etcd.session_ttl);
         // The image is read under the lock, so that images are applied in order.
-        absent.observe(&self.cx.image(), self.cx.clock.elapsed(), kept);
+        absent.observe(&self.cx.image(), self.cx.clock.moment(), kept);
         absent.clone()
     }
 
@@ -279,7 +279,7 @@ impl Elections {
     /// names the new leader. `leaders` are the brokers to check. Waits at most [`HOLD_MAX`].
     pub async fn until_leaders_are_known(&self, topics: Option<&[TopicId]>, leaders: Vec<ReplicaEntry>) {
         let detector = &self.detector;
-        let begun = self.cx.clock.elapsed();
+        let begun = self.cx.clock.moment();
         let mut images = self.cx.metadata.images();
         let mut changed = detector.changed.subscribe();
         join_all(leaders.into_iter().map(|leader| detector.check_broker(leader))).await;
@@ -288,7 +288,7 @@ impl Elections {
         loop {
             images.mark_unchanged();
             changed.mark_unchanged();
-            let waited = self.cx.clock.elapsed().saturating_sub(begun);
+            let waited = self.cx.clock.moment() - begun;
             let reachable = self.cx.is_etcd_reachable();
             if !self.absent_brokers().is_held(topics, waited, reachable) {
                 break;
@@ -304,7 +304,7 @@ impl Elections {
 
         if held {
             // If this broker is the new leader, it can then serve the client's next request.
-            let left = HOLD_MAX.saturating_sub(self.cx.clock.elapsed().saturating_sub(begun));
+            let left = HOLD_MAX.saturating_sub(self.cx.clock.moment() - begun);
             let _ = self.cx.wait_until_applied(self.cx.image().revision, left).await;
         }
     }

@@ -148,7 +148,7 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
     let mut pause = None;
     let mut campaign_guard = None;
     while let Some(image) = images.next(pause).await {
-        leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.elapsed());
+        leaderless.observe(&image, elections.cx.replica_entry(), elections.cx.clock.moment());
         if campaign_guard.is_none() {
             campaign_guard = elections.campaign.try_lock().ok();
         }
@@ -163,7 +163,7 @@ pub async fn run(elections: Arc<Elections>, stop: CancellationToken) {
 
 /// Sends the ballots that are due. Returns the time until the next ones, if no new image arrives before.
 async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) -> Option<Duration> {
-    let now = elections.cx.clock.elapsed();
+    let now = elections.cx.clock.moment();
     let next = leaderless.next_due()?;
     if next > now {
         return Some(next - now);
@@ -187,15 +187,15 @@ async fn campaign(elections: &Elections, leaderless: &mut LeaderlessPartitions) 
         let changes = ballots.iter().map(|ballot| ballot.change.clone()).collect();
         let outcomes = elections.cx.metadata.change_partitions(changes).await;
 
-        let answered_at = elections.cx.clock.elapsed();
+        let answered_at = elections.cx.clock.moment();
         for (ballot, outcome) in ballots.iter().zip(&outcomes) {
             leaderless.note_outcome(ballot, outcome, answered_at, random_fraction());
         }
-        report_outcomes(&elections.cx, &ballots, &outcomes, answered_at.saturating_sub(now));
+        report_outcomes(&elections.cx, &ballots, &outcomes, answered_at - now);
     }
 
-    let now = elections.cx.clock.elapsed();
-    leaderless.next_due().map(|at| at.saturating_sub(now))
+    let now = elections.cx.clock.moment();
+    leaderless.next_due().map(|at| at - now)
 }
 
 /// From 0 to 1.

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerId, TopicId};
+use ketcd_base::types::{BrokerId, Moment, TopicId};
 use ketcd_metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 
 /// Longest delay of a response.
@@ -28,14 +28,14 @@ pub struct AbsentBrokers {
 
 #[derive(Debug, Clone)]
 struct Death {
-    at: Duration,
+    at: Moment,
     last_registration: Arc<BrokerImage>,
 }
 
 impl AbsentBrokers {
     /// Applies a newer image. Forgets brokers that died more than `kept` ago.
-    pub fn observe(&mut self, image: &Arc<ClusterImage>, now: Duration, kept: Duration) {
-        self.died.retain(|_, death| now.saturating_sub(death.at) < kept);
+    pub fn observe(&mut self, image: &Arc<ClusterImage>, now: Moment, kept: Duration) {
+        self.died.retain(|_, death| now - death.at < kept);
         if Arc::ptr_eq(&self.image, image) {
             return;
         }
@@ -159,7 +159,7 @@ mod tests {
     fn after(images: &[Arc<ClusterImage>]) -> AbsentBrokers {
         let mut absent = AbsentBrokers::default();
         for image in images {
-            absent.observe(image, ms(0), KEPT);
+            absent.observe(image, Moment::from_millis(0), KEPT);
         }
         absent
     }
@@ -177,13 +177,13 @@ mod tests {
         assert!(!is_held(&absent), "no broker is suspected");
         absent.suspect(entry(1));
         assert!(is_held(&absent), "its connection closed");
-        absent.observe(&image(&[2, 3], partitions), ms(1), KEPT);
+        absent.observe(&image(&[2, 3], partitions), Moment::from_millis(1), KEPT);
         assert!(is_held(&absent), "its session ended, and no new leader is elected yet");
         let mut elected = ClusterImage::clone(&image(&[2, 3], partitions));
         let assigned = PartitionImage::assigned(vec![entry(1), entry(2), entry(3)]);
         let state = PartitionImage { leader: Some(entry(2)), leader_epoch: LeaderEpoch(1), ..assigned };
         elected.put_topic(topic(), 1, vec![state]);
-        absent.observe(&Arc::new(elected), ms(2), KEPT);
+        absent.observe(&Arc::new(elected), Moment::from_millis(2), KEPT);
         assert!(!is_held(&absent));
     }
 
@@ -203,7 +203,7 @@ mod tests {
             let mut absent = after(&[image(&[1, 2, 3], partitions)]);
             absent.suspect(entry(1));
             assert!(!is_held(&absent), "{partitions:?}");
-            absent.observe(&image(&[2, 3], partitions), ms(1), KEPT);
+            absent.observe(&image(&[2, 3], partitions), Moment::from_millis(1), KEPT);
             assert!(!is_held(&absent), "{partitions:?}");
         }
         let mut absent = after(&[image(&[1, 2, 3], &[&[1, 2]])]);
@@ -225,7 +225,7 @@ mod tests {
         let partitions: &[&[i32]] = &[&[1, 2]];
         let mut absent = after(&[image(&[1, 2], partitions), image(&[2], partitions)]);
         assert!(is_held(&absent));
-        absent.observe(&image(&[2], partitions), KEPT, KEPT);
+        absent.observe(&image(&[2], partitions), Moment::after_boot(KEPT), KEPT);
         assert!(!is_held(&absent), "no quick election is expected any more");
     }
 
@@ -237,9 +237,9 @@ mod tests {
         first.brokers.insert(BrokerId(2), Arc::new(stopping));
         let mut absent = after(&[Arc::new(first), image(&[3], &[])]);
         assert_eq!(ids(&absent), [1]);
-        absent.observe(&image(&[3], &[]), KEPT - ms(1), KEPT);
+        absent.observe(&image(&[3], &[]), Moment::after_boot(KEPT - ms(1)), KEPT);
         assert_eq!(ids(&absent), [1]);
-        absent.observe(&image(&[3], &[]), KEPT, KEPT);
+        absent.observe(&image(&[3], &[]), Moment::after_boot(KEPT), KEPT);
         assert_eq!(ids(&absent), [0; 0]);
         let absent = after(&[image(&[1], &[]), image(&[], &[]), image(&[1], &[])]);
         assert_eq!(ids(&absent), [0; 0], "it came back");

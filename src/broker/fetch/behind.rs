@@ -23,7 +23,7 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{Clock, Offset};
+use ketcd_base::types::{Clock, Moment, Offset};
 use ketcd_log::{Log, Read, ReadAhead, ReadAheadCredit, ReadCursor, ReadOptions};
 use parking_lot::Mutex;
 
@@ -52,7 +52,7 @@ impl ReadAheadBudget {
 /// One reader's claim to a share. Claims are ordered by their end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 struct Claim {
-    ends: Duration,
+    ends: Moment,
     number: u64,
 }
 
@@ -63,7 +63,7 @@ struct Claims {
 }
 
 impl Claims {
-    fn add(&mut self, now: Duration) -> Claim {
+    fn add(&mut self, now: Moment) -> Claim {
         self.last_number += 1;
         let claim = Claim { ends: now + SHARE_KEPT_FOR, number: self.last_number };
         self.by_end.insert(claim);
@@ -71,7 +71,7 @@ impl Claims {
     }
 
     /// Forgets the claims that have ended, and returns the number of the others.
-    fn count(&mut self, now: Duration) -> usize {
+    fn count(&mut self, now: Moment) -> usize {
         while self.by_end.first().is_some_and(|claim| claim.ends <= now) {
             self.by_end.pop_first();
         }
@@ -88,19 +88,19 @@ struct ReaderBehind {
 }
 
 impl ReaderBehind {
-    fn new(budget: &Arc<ReadAheadBudget>, now: Duration) -> Arc<Self> {
+    fn new(budget: &Arc<ReadAheadBudget>, now: Moment) -> Arc<Self> {
         let claim = Mutex::new(budget.claims.lock().add(now));
         Arc::new(Self { budget: Arc::clone(budget), claim, credit: Arc::default() })
     }
 
-    fn renew_claim(&self, now: Duration) {
+    fn renew_claim(&self, now: Moment) {
         let mut claim = self.claim.lock();
         let mut claims = self.budget.claims.lock();
         claims.by_end.remove(&claim);
         *claim = claims.add(now);
     }
 
-    fn share_bytes(&self, now: Duration) -> usize {
+    fn share_bytes(&self, now: Moment) -> usize {
         self.budget.bytes / self.budget.claims.lock().count(now).max(1)
     }
 }
@@ -123,13 +123,13 @@ impl ReadAheadShare {
     #[inline]
     pub(super) fn backlog_if_behind(&self, clock: &Clock) -> Option<Box<Backlog>> {
         let mut reader = self.reader.lock();
-        reader.take_if(|reader| reader.claim.lock().ends <= clock.elapsed());
-        reader.clone().map(|reader| Backlog::new(reader, clock.elapsed()))
+        reader.take_if(|reader| reader.claim.lock().ends <= clock.moment());
+        reader.clone().map(|reader| Backlog::new(reader, clock.moment()))
     }
 
     /// Gives the connection a share unless it has one, and begins the backlog of a response.
     pub(super) fn join(&self, budget: &Arc<ReadAheadBudget>, clock: &Clock) -> Box<Backlog> {
-        let now = clock.elapsed();
+        let now = clock.moment();
         let reader = Arc::clone(self.reader.lock().get_or_insert_with(|| ReaderBehind::new(budget, now)));
         Backlog::new(reader, now)
     }
@@ -158,7 +158,7 @@ struct Pending {
 }
 
 impl Backlog {
-    fn new(reader: Arc<ReaderBehind>, now: Duration) -> Box<Self> {
+    fn new(reader: Arc<ReaderBehind>, now: Moment) -> Box<Self> {
         Box::new(Self {
             share_bytes: reader.share_bytes(now),
             reader,
@@ -225,7 +225,7 @@ impl Backlog {
         }
 
         if has_cold || !self.cut.is_empty() {
-            self.reader.renew_claim(clock.elapsed());
+            self.reader.renew_claim(clock.moment());
         }
         has_cold
     }
@@ -278,7 +278,7 @@ mod tests {
     #[test]
     fn readers_share_the_budget_equally_until_they_leave() {
         let budget = ReadAheadBudget::new(BUDGET_BYTES);
-        let now = Duration::ZERO;
+        let now = Moment::BOOT;
         let mut readers: Vec<_> = (0..4).map(|_| ReaderBehind::new(&budget, now)).collect();
         readers[0].renew_claim(now);
         assert!(readers.iter().all(|reader| reader.share_bytes(now) == 8 * MIB));
@@ -290,19 +290,19 @@ mod tests {
     #[test]
     fn share_of_a_reader_that_pauses_goes_to_the_others() {
         let budget = ReadAheadBudget::new(BUDGET_BYTES);
-        let _pausing = ReaderBehind::new(&budget, Duration::ZERO);
-        let reading = ReaderBehind::new(&budget, Duration::ZERO);
+        let _pausing = ReaderBehind::new(&budget, Moment::BOOT);
+        let reading = ReaderBehind::new(&budget, Moment::BOOT);
 
-        reading.renew_claim(SHARE_KEPT_FOR / 2);
-        assert_eq!(reading.share_bytes(SHARE_KEPT_FOR / 2), 16 * MIB);
-        assert_eq!(reading.share_bytes(SHARE_KEPT_FOR), BUDGET_BYTES);
+        reading.renew_claim(Moment::after_boot(SHARE_KEPT_FOR / 2));
+        assert_eq!(reading.share_bytes(Moment::after_boot(SHARE_KEPT_FOR / 2)), 16 * MIB);
+        assert_eq!(reading.share_bytes(Moment::after_boot(SHARE_KEPT_FOR)), BUDGET_BYTES);
     }
 
     #[test]
     fn response_may_load_records_however_many_readers_are_behind() {
         let budget = ReadAheadBudget::new(BUDGET_BYTES);
-        let readers: Vec<_> = (0..1_000).map(|_| ReaderBehind::new(&budget, Duration::ZERO)).collect();
-        let mut backlog = Backlog::new(Arc::clone(&readers[0]), Duration::ZERO);
+        let readers: Vec<_> = (0..1_000).map(|_| ReaderBehind::new(&budget, Moment::BOOT)).collect();
+        let mut backlog = Backlog::new(Arc::clone(&readers[0]), Moment::BOOT);
         assert_eq!(backlog.disk_room(), DISK_READ_BYTES_MIN);
 
         backlog.served_bytes = 1;

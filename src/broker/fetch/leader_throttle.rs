@@ -18,7 +18,7 @@ impl Fetches {
 
     fn count_sent(&self, bytes: usize) -> Duration {
         let burst = self.cx.broker_config().quotas.replication_burst();
-        self.leader_throttle.add(bytes, Some(burst), self.cx.clock.elapsed())
+        self.leader_throttle.add(bytes, Some(burst), self.cx.clock.moment())
     }
 
     /// How long `follower` gets no records of a partition; `None`: it gets them now.

@@ -186,8 +186,7 @@ impl Fetch<'_> {
         let at_least_every = cx.broker_config().replication.lag_max / READS_IN_LAG;
         loop {
             watch.wake_after(0);
-            let Some(asked) = session.to_read(self.params.follower, cx.clock.elapsed(), at_least_every)
-            else {
+            let Some(asked) = session.to_read(self.params.follower, cx.clock.moment(), at_least_every) else {
                 watch.wake_next();
                 return Vec::new();
             };

@@ -130,7 +130,7 @@ impl Corrector {
         };
 
         let metadata = &self.cx.metadata;
-        match self.outage.observe(round, self.cx.clock.elapsed()) {
+        match self.outage.observe(round, self.cx.clock.moment()) {
             SessionStep::Keep => {}
             SessionStep::Resign => metadata.resign(session.broker_epoch, "only this broker has lost etcd"),
             SessionStep::ResignIfLargeRequestsFail => metadata.resign_if_large_requests_fail(),

@@ -55,7 +55,7 @@ impl HostCheck {
     }
 
     async fn responds(&mut self) -> bool {
-        let limit = self.cx.links.to(self.id).silence_limit(self.cx.clock.elapsed()).max(OUTAGE_MIN);
+        let limit = self.cx.links.to(self.id).silence_limit(self.cx.clock.moment()).max(OUTAGE_MIN);
         while self.silent_for < limit {
             let accepted = self.wait_one_interval().await;
             self.connect(limit);
@@ -75,9 +75,9 @@ impl HostCheck {
         let address = Arc::clone(&self.address);
         let clock = self.cx.clock.clone();
         self.attempts.push(Box::pin(async move {
-            let begun = clock.elapsed();
+            let begun = clock.moment();
             net::connect(&address, limit).await.ok()?;
-            Some(clock.elapsed().saturating_sub(begun))
+            Some(clock.moment() - begun)
         }));
     }
 

@@ -123,7 +123,7 @@ impl Prober {
         // If only this connection is lost, as when a firewall forgets it, there is time for another one.
         connection.set_timeout(self.cx.links.response_limit * 2 / 3 + extra_time);
 
-        let sent = self.cx.clock.elapsed();
+        let sent = self.cx.clock.moment();
         let report = connection.probe_link(self.target.id.get(), probe).await?;
         if let Some(now_ms) = report.and_then(|report| report.now_ms) {
             self.cx.note_clock(self.target.id, now_ms, sent);

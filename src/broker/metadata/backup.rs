@@ -11,7 +11,7 @@ use std::time::{Duration, SystemTime};
 use ketcd_base::sys::Volume;
 use ketcd_base::sys::files::presence::Presence;
 use ketcd_base::sys::files::small_file;
-use ketcd_base::types::{Millis, task};
+use ketcd_base::types::{Millis, Moment, task};
 use ketcd_base::warn;
 use ketcd_metadata::backup::changes::{self, Change};
 use ketcd_metadata::backup::{Backup, FILE_NAME};
@@ -52,12 +52,12 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
         stop.run_until_cancelled(tokio::time::sleep(FIRST_PAUSE)).await;
     }
 
-    let mut whole_due = Duration::ZERO;
+    let mut whole_due = Moment::BOOT;
     let mut pause = PAUSE;
     loop {
         let is_last = stop.is_cancelled();
         let image = images.borrow_and_update().clone();
-        let begun = cx.clock.elapsed();
+        let begun = cx.clock.moment();
         let is_whole = is_last || begun >= whole_due;
         // After a deletion of the cluster's keys in etcd, the file is the only copy.
         let is_deleted = image.brokers.is_empty() && image.topics.is_empty();
@@ -81,7 +81,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
             let Ok((returned, result)) = write.await else { return };
             copies = returned;
 
-            let end = cx.clock.elapsed();
+            let end = cx.clock.moment();
             match result {
                 Ok(()) => {
                     written = revision;
@@ -102,7 +102,7 @@ pub async fn run(cx: Arc<BrokerContext>, directory: PathBuf, stop: CancellationT
             return;
         }
 
-        let until_whole = whole_due.saturating_sub(cx.clock.elapsed()).max(PAUSE);
+        let until_whole = (whole_due - cx.clock.moment()).max(PAUSE);
         tokio::select! {
             () = stop.cancelled() => {}
             // An error means that no more images come.

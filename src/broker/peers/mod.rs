@@ -65,7 +65,7 @@ impl Peers {
         let links = &self.cx.links;
         // A link that is known to be broken may still carry this request, so only a new failure ends the
         // wait.
-        let sent_at = self.cx.clock.elapsed();
+        let sent_at = self.cx.clock.moment();
         loop {
             tokio::time::sleep(PROBE_INTERVAL).await;
             if links.has_early_reactions() && links.to(to).broken_at() > Some(sent_at) {

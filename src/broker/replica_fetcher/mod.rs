@@ -31,7 +31,6 @@ use ketcd_replication::Partition;
 use ketcd_security::client::ClientSecurity;
 use parking_lot::Mutex;
 use tokio::runtime::{Builder, Runtime};
-use tokio::time::Instant;
 
 use self::failures::FailureReport;
 use self::inbox::Inbox;
@@ -64,8 +63,6 @@ struct FetcherContext {
     /// Limits the fetches of partitions with [`Followed::is_throttled`]. One response may exceed the rate;
     /// the next fetch waits.
     throttle: SharedThrottle,
-    /// The throttle's clock begins here.
-    started: Instant,
 }
 
 #[derive(Default)]
@@ -133,7 +130,6 @@ impl Fetchers {
             epoch: AtomicI64::new(-1),
             stopped: Mutex::new(HashSet::new()),
             throttle: SharedThrottle::default(),
-            started: tokio::time::Instant::now(),
         };
         Self { shared: Arc::new(shared), state: Mutex::default() }
     }

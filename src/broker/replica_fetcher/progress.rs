@@ -3,6 +3,8 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
+
 /// A replica that has reached the high watermark gets this time to join the ISR. Each change of the worker
 /// sets it back a little.
 const TIME_TO_JOIN: Duration = Duration::from_secs(5);
@@ -24,11 +26,11 @@ impl WorkerKind {
 pub(super) enum Progress {
     Unknown,
     Behind,
-    CaughtUpAt(Duration),
+    CaughtUpAt(Moment),
 }
 
 impl Progress {
-    pub fn after_response(self, has_reached_high_watermark: bool, now: Duration) -> Self {
+    pub fn after_response(self, has_reached_high_watermark: bool, now: Moment) -> Self {
         match self {
             _ if has_reached_high_watermark => Self::CaughtUpAt(now),
             Self::CaughtUpAt(then) if now < then + TIME_TO_JOIN => self,
@@ -47,11 +49,17 @@ mod tests {
 
     #[test]
     fn replica_that_has_caught_up_becomes_a_copy_again_only_if_it_stays_behind() {
-        let behind = Progress::Unknown.after_response(false, Duration::ZERO);
+        let behind = Progress::Unknown.after_response(false, Moment::BOOT);
         assert_eq!([behind.worker(false), behind.worker(true)], [WorkerKind::Copy, WorkerKind::Live]);
 
-        let caught_up = behind.after_response(true, Duration::ZERO);
-        assert_eq!(caught_up.after_response(false, TIME_TO_JOIN / 2).worker(false), WorkerKind::Live);
-        assert_eq!(caught_up.after_response(false, TIME_TO_JOIN).worker(false), WorkerKind::Copy);
+        let caught_up = behind.after_response(true, Moment::BOOT);
+        assert_eq!(
+            caught_up.after_response(false, Moment::after_boot(TIME_TO_JOIN / 2)).worker(false),
+            WorkerKind::Live
+        );
+        assert_eq!(
+            caught_up.after_response(false, Moment::after_boot(TIME_TO_JOIN)).worker(false),
+            WorkerKind::Copy
+        );
     }
 }

@@ -6,10 +6,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
-use ketcd_base::types::{BrokerEpoch, PartitionEpoch, TopicId, TopicPartition};
+use ketcd_base::types::{BrokerEpoch, Moment, PartitionEpoch, TopicId, TopicPartition};
 use ketcd_base::{error, info, warn};
 use ketcd_config::TopicConfig;
 use ketcd_metadata::image::{ClusterImage, TopicImage};
@@ -70,7 +69,7 @@ impl Replica {
 #[derive(Default)]
 struct NotOpened {
     topics: BTreeSet<TopicId>,
-    again_at: Option<Duration>,
+    again_at: Option<Moment>,
 }
 
 /// The lives of this broker's replicas.
@@ -81,9 +80,9 @@ pub(crate) struct Lives {
     troubled: BTreeMap<PartitionId, Replica>,
     /// The replicas that wait for their removal. Each image visits them.
     unassigned: BTreeMap<PartitionId, Replica>,
-    timers: BTreeSet<(Duration, PartitionId)>,
+    timers: BTreeSet<(Moment, PartitionId)>,
     /// When the log directories are next asked for their logs with holes.
-    next_round: Duration,
+    next_round: Moment,
     not_opened: NotOpened,
     /// The number of logs that were found missing, and that no log line has reported yet.
     missing_logs: usize,
@@ -101,7 +100,7 @@ impl Lives {
             troubled: BTreeMap::new(),
             unassigned: BTreeMap::new(),
             timers: BTreeSet::new(),
-            next_round: broker.cx.clock.elapsed(),
+            next_round: broker.cx.clock.moment(),
             not_opened: NotOpened::default(),
             missing_logs: 0,
             first_registration: broker.cx.replica_entry().epoch,
@@ -223,7 +222,7 @@ impl Lives {
 
     /// Returns whether it is time to try those topics again.
     pub fn is_opening_due(&self) -> bool {
-        self.not_opened.again_at.is_some_and(|at| at <= self.cx.clock.elapsed())
+        self.not_opened.again_at.is_some_and(|at| at <= self.cx.clock.moment())
     }
 
     /// Begins the removals and the requests to etcd that follow from `image`, whose roles must be applied.
@@ -285,14 +284,14 @@ impl Lives {
     /// Waits until [`Lives::observe_due`] or [`Lives::is_opening_due`] may have something to do.
     pub fn until_due(&self) -> impl Future<Output = ()> + use<> {
         let timers = self.timers.first().map(|(at, _)| *at).into_iter().chain(self.not_opened.again_at);
-        let pause = timers.fold(self.next_round, Duration::min).saturating_sub(self.cx.clock.elapsed());
+        let pause = timers.fold(self.next_round, Moment::min) - self.cx.clock.moment();
         let events = Arc::clone(&self.replicas.partition_events);
         async move { drop(tokio::time::timeout(pause, events.to_observe.until_filled()).await) }
     }
 
     /// Observes the hosted replicas that have asked for it, whose timers have fired, or that have holes.
     pub fn observe_due(&mut self) {
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         let mut due = self.replicas.partition_events.to_observe.take(OBSERVED_MAX);
         while let Some(&(at, id)) =
             self.timers.first().filter(|(at, _)| *at <= now && due.len() < OBSERVED_MAX)
@@ -373,7 +372,7 @@ impl Lives {
     }
 
     fn step(&mut self, replica: &mut Replica, event: Event<'_>) {
-        for action in replica.life.step(event, self.cx.clock.elapsed()) {
+        for action in replica.life.step(event, self.cx.clock.moment()) {
             self.carry_out(replica, action);
         }
     }

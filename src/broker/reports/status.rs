@@ -63,14 +63,14 @@ impl Reports {
 pub async fn run(reports: Arc<Reports>, stop: CancellationToken) {
     let clock = &reports.cx.clock;
     loop {
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let before = FLOWS.map(total);
         if stop.run_until_cancelled(tokio::time::sleep(until_next(clock.now_ms()))).await.is_none() {
             return;
         }
         let mut counted = FLOWS.map(total);
         counted.iter_mut().zip(before).for_each(|(count, before)| *count = count.wrapping_sub(before));
-        reports.traffic.add(clock.now_ms(), clock.elapsed() - begun, counted);
+        reports.traffic.add(clock.now_ms(), clock.moment() - begun, counted);
     }
 }
 

@@ -59,7 +59,7 @@ impl ShareGroups {
             match self.write_batch(source, topic, &letters).await {
                 Ok(written) => letters.truncate(written),
                 Err(ApiError { message: cause, .. }) => {
-                    if let Some(kept_back) = self.lines.admit("dead letters", self.cx.clock.elapsed()) {
+                    if let Some(kept_back) = self.lines.admit("dead letters", self.cx.clock.moment()) {
                         let partition = self.share_partition_name(&slot.key);
                         warn!(
                             partition,
@@ -70,7 +70,7 @@ impl ShareGroups {
                         );
                     }
                     let cause = format!("{}: {cause}", topic.name);
-                    return Some(slot.letter_failures.add(self.cx.clock.elapsed(), cause));
+                    return Some(slot.letter_failures.add(self.cx.clock.moment(), cause));
                 }
             }
             events::SHARE_RECORDS_DEAD_LETTERED.add(letters.len() as f64);

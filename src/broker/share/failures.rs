@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use ketcd_base::types::retry::{Failing, Failure};
-use ketcd_base::types::shortened;
 use ketcd_base::types::words::count_with_first;
+use ketcd_base::types::{Moment, shortened};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_coordinator::share::{STATE_TOPIC, ShareKey};
 use parking_lot::Mutex;
@@ -27,7 +27,7 @@ pub(super) struct Failures(Mutex<Failing<String>>);
 
 impl Failures {
     /// Notes a failed attempt, and returns the pause before the next one.
-    pub fn add(&self, now: Duration, cause: String) -> Duration {
+    pub fn add(&self, now: Moment, cause: String) -> Duration {
         let mut failing = self.0.lock();
         if failing.current().is_some_and(|failure| is_forgotten(failure, now)) {
             failing.end();
@@ -46,14 +46,14 @@ impl Failures {
     }
 
     /// Returns the latest cause, if attempts have failed for [`LASTING`] and still do.
-    pub fn lasting_cause(&self, now: Duration) -> Option<String> {
+    pub fn lasting_cause(&self, now: Moment) -> Option<String> {
         let failing = self.0.lock();
         let failure = failing.current().filter(|failure| !is_forgotten(failure, now))?;
         failing.lasting_cause(LASTING, failure.latest).cloned()
     }
 }
 
-fn is_forgotten(failure: &Failure<String>, now: Duration) -> bool {
+fn is_forgotten(failure: &Failure<String>, now: Moment) -> bool {
     now >= failure.latest + FORGOTTEN_AFTER
 }
 
@@ -74,7 +74,7 @@ impl ShareGroups {
 
     fn failing_partitions(&self, failures_of: fn(&Slot) -> &Failures) -> Option<FailingPartitions> {
         let slots = self.sessions.slots();
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         let mut failing =
             slots.iter().filter_map(|slot| Some((&slot.key, failures_of(slot).lasting_cause(now)?)));
 

@@ -116,7 +116,7 @@ impl Fetch<'_> {
 
     /// Whether a partition that is not ready has just joined the session, and nothing has failed yet.
     fn is_in_first_load(&self, held: &CachedPartition) -> bool {
-        self.share_groups.cx.clock.elapsed() < held.since + GRACE && !held.slot.load_has_failed()
+        self.share_groups.cx.clock.moment() < held.since + GRACE && !held.slot.load_has_failed()
     }
 
     /// The source of a partition, if it is ready. The session is in its queue from now on.
@@ -139,7 +139,7 @@ impl Fetch<'_> {
     /// reports the failure, or when another broker may be delivering the same records.
     fn may_run_ahead(&self, held: &CachedPartition) -> bool {
         let cx = &self.share_groups.cx;
-        !cx.may_be_deposed() && held.slot.state_failures.lasting_cause(cx.clock.elapsed()).is_none()
+        !cx.may_be_deposed() && held.slot.state_failures.lasting_cause(cx.clock.moment()).is_none()
     }
 
     /// The supply also counts as enough if the disk takes too long to tell, or if there is a new error.

@@ -7,11 +7,11 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering::SeqCst;
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64};
+use std::sync::atomic::{AtomicBool, AtomicU64};
 use std::time::Duration;
 
 use ketcd_base::telemetry::events;
-use ketcd_base::types::{LeaderEpoch, Millis, task};
+use ketcd_base::types::{AtomicMoment, LeaderEpoch, Moment, task};
 use ketcd_base::{info, warn};
 use ketcd_config::DeliveryRules;
 use ketcd_coordinator::share::partition::{Acquisition, LockOwner, SharePartition, Step};
@@ -54,7 +54,7 @@ pub(super) struct Loaded {
     late: AtomicU64,
     is_dropped: AtomicBool,
     /// No lock or pause ends before this time. It changes only while `core` is locked.
-    expiry_ms: AtomicI64,
+    expiry: AtomicMoment,
     expires_sooner: Notify,
     /// The tasks that run. Lock order: this one, then `core`.
     running: Mutex<Vec<Task>>,
@@ -78,7 +78,7 @@ impl Loaded {
             stored: AtomicU64::new(0),
             late: AtomicU64::new(0),
             is_dropped: AtomicBool::new(false),
-            expiry_ms: AtomicI64::new(Millis::MAX),
+            expiry: AtomicMoment::new(Moment::NEVER),
             expires_sooner: Notify::new(),
             running: Mutex::default(),
         }
@@ -174,7 +174,7 @@ impl ShareGroups {
     }
 
     pub(super) fn step(&self, group: &str, holder: LockOwner) -> Step {
-        Step { holder, now_ms: self.cx.clock.elapsed_ms(), rules: self.delivery_rules(group) }
+        Step { holder, now: self.cx.clock.moment(), rules: self.delivery_rules(group) }
     }
 
     /// Begins steps of a session, now.
@@ -197,14 +197,14 @@ impl ShareGroups {
         let before = core.version();
         let next_before = next(&core);
 
-        let may_expire = loaded.expiry_ms.load(SeqCst) <= step.now_ms;
+        let may_expire = loaded.expiry.get() <= step.now;
         if may_expire {
             events::SHARE_RECORDS_EXPIRED.add(core.expire(step) as f64);
         }
         let result = change(&mut core, step);
 
         let version = (core.version() != before).then(|| core.version());
-        let is_sooner = core.next_expiry_ms().is_some_and(|at| at < loaded.expiry_ms.fetch_min(at, SeqCst));
+        let is_sooner = core.next_expiry().is_some_and(|at| loaded.expiry.set_if_earlier(at));
         let wakes = (may_expire || version.is_some()) && next(&core) != next_before;
         let given_up = core.take_discarded();
         drop(core);
@@ -227,7 +227,7 @@ impl ShareGroups {
         let records: i64 = given_up.iter().map(|offsets| offsets.end - offsets.start).sum();
         events::SHARE_RECORDS_GIVEN_UP.add(records as f64);
 
-        if let Some(kept_back) = self.lines.admit("given up", self.cx.clock.elapsed()) {
+        if let Some(kept_back) = self.lines.admit("given up", self.cx.clock.moment()) {
             warn!(
                 partition = self.share_partition_name(&slot.key),
                 first_offset = first.start,
@@ -258,7 +258,7 @@ impl ShareGroups {
             Task::Store => loaded.stored.load(SeqCst) < core.version(),
             _ if self.cx.stopping.is_cancelled() => false,
             Task::WriteDeadLetters => core.progress().has_dead_letters(),
-            Task::Expire => loaded.expiry_ms.load(SeqCst) < Millis::MAX,
+            Task::Expire => loaded.expiry.get() < Moment::NEVER,
         }
     }
 
@@ -289,13 +289,12 @@ impl ShareGroups {
     /// Waits until a lock or a pause may have ended, and ends those that have.
     async fn expire(&self, source: &LeaderPartition) -> Option<Duration> {
         let loaded = &source.loaded;
-        let left_ms = u64::try_from(loaded.expiry_ms.load(SeqCst) - self.cx.clock.elapsed_ms()).unwrap_or(0);
-        let wait = Duration::from_millis(left_ms).min(CHECK_INTERVAL);
+        let wait = (loaded.expiry.get() - self.cx.clock.moment()).min(CHECK_INTERVAL);
         let wait = tokio::time::timeout(wait, loaded.expires_sooner.notified());
         let _ = self.cx.stopping.run_until_cancelled(wait).await?;
 
         self.change(source, &self.step(&source.slot.key.group, LockOwner::NONE), |core, _| {
-            loaded.expiry_ms.store(core.next_expiry_ms().unwrap_or(Millis::MAX), SeqCst);
+            loaded.expiry.set(core.next_expiry().unwrap_or(Moment::NEVER));
         });
         Some(Duration::ZERO)
     }
@@ -315,7 +314,7 @@ impl ShareGroups {
             Err(OTHER_STATE) => {}
             Err(error) if is_retriable(error) => {
                 loaded.late.fetch_max(version, SeqCst);
-                pause = Some(slot.state_failures.add(self.cx.clock.elapsed(), error.name().to_owned()));
+                pause = Some(slot.state_failures.add(self.cx.clock.moment(), error.name().to_owned()));
             }
             Err(error) => {
                 let partition = self.share_partition_name(&slot.key);

@@ -8,9 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::hash::{BuildHasher as _, Hash as _, Hasher as _};
 use std::sync::atomic::{AtomicI16, AtomicU64, Ordering};
 use std::sync::{Arc, OnceLock, Weak};
-use std::time::Duration;
 
 use foldhash::quality::FixedState;
+use ketcd_base::types::Moment;
 use ketcd_coordinator::group::command::Name;
 use ketcd_coordinator::share::ShareKey;
 use ketcd_coordinator::share::partition::{LockOwner, SharePartition};
@@ -131,7 +131,7 @@ pub(super) struct CachedPartition {
     pub place: Place,
     /// When the member began to fetch it. The share partition must have been compared with the stored one
     /// since.
-    pub since: Duration,
+    pub since: Moment,
     last_error: AtomicI16,
 }
 
@@ -221,7 +221,7 @@ impl Table {
 
     /// Adds the partitions that a request names to a session, and lets it forget others. If the request
     /// `fetches` at a time, the added ones are fetched from then on.
-    fn change(&mut self, session: &Session, request: &ShareFetch, fetches: Option<Duration>) {
+    fn change(&mut self, session: &Session, request: &ShareFetch, fetches: Option<Moment>) {
         let State { epoch, partitions, forgotten, .. } = &mut *session.state.lock();
         *epoch = epoch.checked_add(1).unwrap_or(1);
         forgotten.retain(|id| {
@@ -245,7 +245,7 @@ impl Table {
         forgotten.extend(dropped.filter(|id| partitions.contains_key(id)));
     }
 
-    fn hold(&mut self, session: &Session, partition: PartitionId, since: Duration) -> CachedPartition {
+    fn hold(&mut self, session: &Session, partition: PartitionId, since: Moment) -> CachedPartition {
         let (topic, index) = partition;
         let key = ShareKey { group: session.group.clone(), topic, index };
         let known = self.slots.entry(key.clone()).or_default();
@@ -308,7 +308,7 @@ impl ShareGroups {
             return Err(ErrorCode::ShareSessionLimitReached);
         }
 
-        table.change(&session, request, asked.limits.map(|_| self.cx.clock.elapsed()));
+        table.change(&session, request, asked.limits.map(|_| self.cx.clock.moment()));
         if request.session_epoch == CLOSES {
             ended.push(Arc::clone(&session));
         } else {

@@ -5,7 +5,7 @@ use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use ketcd_base::types::{LeaderEpoch, task};
+use ketcd_base::types::{LeaderEpoch, Moment, task};
 use ketcd_base::warn;
 use ketcd_config::OffsetReset;
 use ketcd_coordinator::share::ShareKey;
@@ -42,7 +42,7 @@ pub(super) struct Slot {
     /// The last load or comparison has failed, perhaps because the group has no state here.
     load_has_failed: AtomicBool,
     /// When the last load or comparison began that has succeeded.
-    checked_at: Mutex<Duration>,
+    checked_at: Mutex<Moment>,
     /// The state that the share coordinator has named last.
     stored_state: Mutex<StateId>,
     /// Sessions that wait for records to become available.
@@ -124,7 +124,7 @@ impl ShareGroups {
     /// Starts to load a share partition that `is_missing`, or else to compare it with its stored state if
     /// that was not done recently.
     pub(super) fn load_if_due(&self, slot: &Arc<Slot>, partition: &Arc<Partition>, is_missing: bool) {
-        let is_due = is_missing || self.cx.clock.elapsed() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
+        let is_due = is_missing || self.cx.clock.moment() > *slot.checked_at.lock() + CHECK_INTERVAL / 2;
         if is_due
             && let Some(share_groups) = self.me.upgrade()
             && !slot.is_loading.swap(true, Ordering::SeqCst)
@@ -135,7 +135,7 @@ impl ShareGroups {
 
     /// Makes one attempt. After a failure, the requests that it wakes start the next one.
     async fn try_to_load(self: Arc<Self>, slot: Arc<Slot>, partition: Arc<Partition>) {
-        let began = self.cx.clock.elapsed();
+        let began = self.cx.clock.moment();
         let loaded = self.load(&slot, &partition).await;
         slot.load_has_failed.store(loaded.is_err(), Ordering::SeqCst);
 
@@ -155,7 +155,7 @@ impl ShareGroups {
     /// Returns the pause before the next attempt.
     fn note_not_loaded(&self, slot: &Slot, ApiError { code, message }: ApiError) -> Duration {
         // Clients can ask for any partition: that must neither flood the log (rule X13) nor fail health.
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         let has_no_state = code == ErrorCode::InvalidRequest;
         if (has_no_state || slot.state_failures.are_any())
             && let Some(kept_back) = self.lines.admit("not loaded", now)

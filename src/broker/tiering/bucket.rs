@@ -40,7 +40,7 @@ pub(super) async fn run(
     let mut checked = None;
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
-        let began = cx.clock.elapsed();
+        let began = cx.clock.moment();
         // The store has its marker when the image is applied.
         let _ = cx.wait_until_applied(image.revision, PAUSE).await;
         let may_write = cx.is_acting_controller() && !image.is_store_read_only();

@@ -57,7 +57,7 @@ pub(super) async fn run(cx: &BrokerContext, store: &Store, of_bucket: &Mutex<Opt
 }
 
 fn lasts(cx: &BrokerContext, failure: &TierFailure) -> bool {
-    cx.clock.elapsed() >= failure.since + LASTING
+    cx.clock.moment() >= failure.since + LASTING
 }
 
 fn failing(cx: &BrokerContext, led: &[Led], of_bucket: Option<TierFailure>) -> Option<Problem> {
@@ -217,7 +217,7 @@ fn repair_of(TopicPartition { topic, partition }: &TopicPartition, Loss { offset
 fn behind(cx: &BrokerContext, led: &[Led]) -> Option<Problem> {
     let store = &cx.broker_config().store;
     let limit = store.request_timeout.saturating_mul(BEHIND_TIMEOUTS).saturating_add(store.task_interval);
-    let is_late = |backlog: Backlog| cx.clock.elapsed().saturating_sub(backlog.since) > limit;
+    let is_late = |backlog: Backlog| cx.clock.moment() - backlog.since > limit;
     let is_behind = |one: &&Led| {
         let has_backlog = one.status.failure.is_none() && one.status.backlog.is_some_and(is_late);
         has_backlog || one.leader.copy_lag() > one.leader.copy_lag_max().saturating_mul(2)

@@ -20,10 +20,10 @@ pub(super) async fn poll<A: Argument>(
     const PAUSE_FACTOR: u32 = 10;
     const PAUSE_MAX: Duration = Duration::from_secs(10);
 
-    let begun = Clock::system().elapsed();
+    let begun = Clock::system().moment();
     let preview = cluster.report_of_any(report, argument).await?;
     if preview.moving > 0 {
-        let took = Clock::system().elapsed() - begun;
+        let took = Clock::system().moment() - begun;
         tokio::time::sleep(PAUSE_MAX.min(took * PAUSE_FACTOR)).await;
     }
     Ok(preview)

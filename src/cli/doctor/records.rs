@@ -25,9 +25,9 @@ pub(super) async fn check_temporary(report: &mut Report, cluster: &mut Cluster, 
     let name = format!("ketcd-doctor-{}", random::uuid().simple());
     let created = create(cluster, &name, brokers).await.map(|topic| (topic, name.clone()));
     if let Some(topic) = report.note("topic", created) {
-        let begun = Clock::system().elapsed();
+        let begun = Clock::system().moment();
         let produced = produce(cluster, &topic).await.map(|written| {
-            let took = (Clock::system().elapsed() - begun).as_secs_f64() * 1000.0;
+            let took = (Clock::system().moment() - begun).as_secs_f64() * 1000.0;
             let detail = format!("{} with acks=all in {took:.0} ms", count(written.len(), "record"));
             (written, detail)
         });

@@ -4,7 +4,7 @@ use std::io::IsTerminal as _;
 use std::net::SocketAddr;
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_mirror::run::{Event, Progress, RunOptions};
 use ketcd_mirror::selection::Selection;
 
@@ -90,11 +90,11 @@ async fn copy(args: &RunArgs, options: &RunOptions) -> Outcome {
 async fn show(progress: &Progress) {
     let clock = Clock::system();
     let is_terminal = std::io::stderr().is_terminal();
-    let mut shown: Option<(Duration, Totals)> = None;
-    let begun = clock.elapsed();
+    let mut shown: Option<(Moment, Totals)> = None;
+    let begun = clock.moment();
     loop {
         tokio::time::sleep(PROGRESS_PAUSE).await;
-        let now = clock.elapsed();
+        let now = clock.moment();
         let totals = Totals::of(progress);
         let (shown_at, last) = shown.unwrap_or((begun, Totals::default()));
 

@@ -68,7 +68,7 @@ impl Report {
         before: &Sample,
         after: &Sample,
     ) -> Self {
-        let seconds = after.at.saturating_sub(before.at).as_secs_f64().max(1e-9);
+        let seconds = (after.at - before.at).as_secs_f64().max(1e-9);
         let process = before.broker.zip(after.broker).map(|((pid, first), (_, last))| {
             let cpu_seconds = cpu_seconds(&first, &last);
             BrokerProcess {
@@ -200,13 +200,14 @@ mod tests {
     use std::time::Duration;
 
     use ketcd_base::telemetry::process;
+    use ketcd_base::types::Moment;
 
     use super::*;
 
     fn sample(at: u64, cpu: u64) -> Sample {
         let user = Duration::from_secs(cpu);
         let usage = Usage { user, system: Duration::ZERO, ..process::usage(None).unwrap() };
-        Sample { at: Duration::from_secs(at), broker: Some((7, usage)), client: usage }
+        Sample { at: Moment::from_secs(at), broker: Some((7, usage)), client: usage }
     }
 
     #[test]

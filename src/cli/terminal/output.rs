@@ -8,8 +8,8 @@ use std::ops::Range;
 use std::time::Duration;
 
 use ketcd_base::telemetry::stderr;
-use ketcd_base::types::Clock;
 use ketcd_base::types::text::{printable, printable_json};
+use ketcd_base::types::{Clock, Moment};
 use ketcd_operations::Outcome;
 use ketcd_records::output::Stdout;
 use serde::Serialize;
@@ -264,19 +264,19 @@ fn plain(value: &Value) -> String {
 pub struct Progress {
     clock: Clock,
     /// The last message, and when it was printed.
-    last: Option<(Duration, String)>,
+    last: Option<(Moment, String)>,
 }
 
 impl Progress {
     /// Starts now: the first message is a second away.
     pub fn start() -> Self {
         let clock = Clock::system();
-        Self { last: Some((clock.elapsed(), String::new())), clock }
+        Self { last: Some((clock.moment(), String::new())), clock }
     }
 
     pub fn show(&mut self, message: impl FnOnce() -> String) {
-        let now = self.clock.elapsed();
-        if self.last.as_ref().is_some_and(|(at, _)| now.saturating_sub(*at) < Duration::from_secs(1)) {
+        let now = self.clock.moment();
+        if self.last.as_ref().is_some_and(|(at, _)| now - *at < Duration::from_secs(1)) {
             return;
         }
         let message = message();

@@ -2,14 +2,14 @@
 
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 
 use crate::prelude::*;
 
 pub struct Meter {
     /// `produced`, `consumed`
     verb: &'static str,
-    begun: Duration,
+    begun: Moment,
     /// `None`: nothing is shown.
     progress: Option<Progress>,
     shown_records: u64,
@@ -17,7 +17,7 @@ pub struct Meter {
 
 impl Meter {
     pub fn start(verb: &'static str, is_shown: bool) -> Self {
-        let begun = Clock::system().elapsed();
+        let begun = Clock::system().moment();
         Self { verb, begun, progress: is_shown.then(Progress::start), shown_records: 0 }
     }
 
@@ -30,7 +30,7 @@ impl Meter {
 
         progress.show(|| {
             self.shown_records = records;
-            format!("{} {}", self.verb, figures(records, bytes, part, Clock::system().elapsed() - self.begun))
+            format!("{} {}", self.verb, figures(records, bytes, part, Clock::system().moment() - self.begun))
         });
     }
 }

@@ -4,12 +4,11 @@
 //! log never contains a step without all steps before it, also when an append fails.
 
 use std::collections::{HashMap, HashSet, VecDeque};
-use std::time::Duration;
 
 use bytes::Bytes;
 use futures_util::future::BoxFuture;
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Offset};
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Moment, Offset};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::records::compression::Codec;
 use tokio::sync::oneshot;
@@ -27,8 +26,8 @@ pub(super) type Reply<S> = Result<<S as Shard>::Response, ErrorCode>;
 pub(super) struct Target<'a> {
     pub log: &'a dyn CoordinatorLog,
     pub epoch: LeaderEpoch,
-    /// Time of the call, from [`ketcd_base::types::Clock::elapsed`].
-    pub now: Duration,
+    /// Time of the call, from [`ketcd_base::types::Clock::moment`].
+    pub now: Moment,
 }
 
 /// The output of a step, which waits until the step is committed.
@@ -36,7 +35,7 @@ struct Output<S: Shard> {
     responses: Vec<(Ticket, S::Response)>,
     tasks: Vec<S::Task>,
     /// When the responses started to wait.
-    since: Duration,
+    since: Moment,
 }
 
 type Append = BoxFuture<'static, Result<Offset, ShardLogError>>;
@@ -88,7 +87,7 @@ impl<S: Shard> Active<S> {
     /// A shard whose state matches the log below `end`.
     pub fn new(shard: S, attempt: u64, load_id: i64, end: Offset) -> Self {
         // No response may be sent before all replayed records are committed.
-        let loaded = Output { responses: Vec::new(), tasks: Vec::new(), since: Duration::ZERO };
+        let loaded = Output { responses: Vec::new(), tasks: Vec::new(), since: Moment::BOOT };
         Self {
             shard,
             timers: Timers::default(),
@@ -215,7 +214,7 @@ impl<S: Shard> Active<S> {
     }
 
     /// When the oldest waiting response started to wait; `None` if none does.
-    pub fn waiting_since(&self) -> Option<Duration> {
+    pub fn waiting_since(&self) -> Option<Moment> {
         self.outputs().find(|output| !output.responses.is_empty()).map(|output| output.since)
     }
 
@@ -226,7 +225,7 @@ impl<S: Shard> Active<S> {
 
     /// Answers requests that have waited since `until` or longer with COORDINATOR_NOT_AVAILABLE
     /// (`offsets.commit.timeout.ms`). Their records stay in the log and may still be committed.
-    pub fn give_up(&mut self, until: Duration) {
+    pub fn give_up(&mut self, until: Moment) {
         let queued = self.queued.iter_mut().map(|(_, output)| output);
         let output = self.appended.iter_mut().map(|(_, output)| output).chain(queued);
         let late =

@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use futures_util::future::BoxFuture;
+use ketcd_base::types::Moment;
 use ketcd_metadata::image::ClusterImage;
 use tokio_util::sync::CancellationToken;
 
@@ -14,7 +14,6 @@ use super::options::RuntimeOptions;
 use super::owned_partition::OwnedShard;
 use super::partitioner;
 use super::shard::Shard;
-use super::timer_waker::NEVER;
 use super::totals::Totals;
 
 /// A coordinator of any kind.
@@ -104,17 +103,16 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
         Box::pin(async move {
             loop {
                 let next = self.shared.timer_waker.next(|| self.next_deadline());
-                let now = self.shared.now().elapsed_ms;
+                let now = self.shared.now().moment;
                 if next <= now {
                     self.tick(now);
                     continue;
                 }
-                let sleep = Duration::from_millis(u64::try_from(next.saturating_sub(now)).unwrap_or(0));
                 tokio::select! {
                     biased;
                     () = stop.cancelled() => return,
                     () = self.shared.timer_waker.earlier() => {}
-                    () = tokio::time::sleep(sleep), if next != NEVER => {}
+                    () = tokio::time::sleep(next - now), if next != Moment::NEVER => {}
                 }
             }
         })
@@ -143,11 +141,11 @@ impl<S: Shard> AnyCoordinator for Coordinator<S> {
 }
 
 impl<S: Shard> Coordinator<S> {
-    fn next_deadline(&self) -> i64 {
-        self.shards.load().values().map(|shard| shard.deadline()).min().unwrap_or(NEVER)
+    fn next_deadline(&self) -> Moment {
+        self.shards.load().values().map(|shard| shard.deadline()).min().unwrap_or(Moment::NEVER)
     }
 
-    fn tick(&self, now: i64) {
+    fn tick(&self, now: Moment) {
         for shard in self.shards.load_full().values().filter(|shard| shard.deadline() <= now) {
             shard.tick();
         }

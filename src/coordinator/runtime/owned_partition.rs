@@ -2,10 +2,10 @@
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
+use std::sync::atomic::{AtomicBool, Ordering};
 use std::time::Duration;
 
-use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Offset, TopicId, random, task};
+use ketcd_base::types::{AtomicMoment, LeaderEpoch, MaybeFuture, Moment, Offset, TopicId, random, task};
 use ketcd_base::{error, info};
 use ketcd_protocol::error::ErrorCode;
 use parking_lot::{Mutex, MutexGuard};
@@ -17,13 +17,12 @@ use super::handle::OwnedPartition;
 use super::log::{CoordinatorLog, ShardLogError};
 use super::shard::{Context, CoordinatorResult, Shard};
 use super::shared::Shared;
-use super::timer_waker::NEVER;
 
 /// Pause before a shard is loaded again after it was dropped or failed to load.
 const RELOAD_AFTER: Duration = Duration::from_secs(1);
 
 /// Pause before expired deadlines are tried again.
-const TICK_RETRY_MS: Millis = 100;
+const TICK_RETRY: Duration = Duration::from_millis(100);
 /// Pause before the result of a task is tried again.
 const TASK_RETRY: Duration = Duration::from_millis(100);
 
@@ -35,8 +34,8 @@ pub(super) struct OwnedShard<S: Shard> {
     pub epoch: LeaderEpoch,
     log: Arc<dyn CoordinatorLog>,
     shared: Arc<Shared<S>>,
-    /// The next deadline of the shard, [`NEVER`] if there is none.
-    deadline: AtomicI64,
+    /// The next deadline of the shard, [`Moment::NEVER`] if there is none.
+    deadline: AtomicMoment,
     /// The image has changed, and the shard has not handled it yet.
     has_new_image: AtomicBool,
     state: Mutex<State<S>>,
@@ -68,7 +67,7 @@ impl<S: Shard> OwnedShard<S> {
     /// Starts to load. Completes immediately if the log is empty.
     pub fn begin(led: OwnedPartition, shared: Arc<Shared<S>>) -> Arc<Self> {
         let OwnedPartition { index, topic, epoch, log } = led;
-        let deadline = AtomicI64::new(NEVER);
+        let deadline = AtomicMoment::new(Moment::NEVER);
         let has_new_image = AtomicBool::new(false);
         let state = Mutex::new(State::Loading(0));
         let shard = Self { index, topic, epoch, log, shared, deadline, has_new_image, state };
@@ -78,12 +77,12 @@ impl<S: Shard> OwnedShard<S> {
     }
 
     fn target(&self) -> Target<'_> {
-        Target { log: self.log.as_ref(), epoch: self.epoch, now: self.shared.clock.elapsed() }
+        Target { log: self.log.as_ref(), epoch: self.epoch, now: self.shared.clock.moment() }
     }
 
     /// The next deadline.
-    pub fn deadline(&self) -> Millis {
-        self.deadline.load(Ordering::SeqCst)
+    pub fn deadline(&self) -> Moment {
+        self.deadline.get()
     }
 
     /// Whether the state was dropped permanently.
@@ -116,8 +115,8 @@ impl<S: Shard> OwnedShard<S> {
     pub fn tick(self: &Arc<Self>) {
         let state = self.state.lock();
         if matches!(&*state, State::Active(_)) && !self.log.accepts_records() {
-            let again = self.shared.now().elapsed_ms + TICK_RETRY_MS;
-            self.deadline.store(again, Ordering::SeqCst);
+            let again = self.shared.now().moment + TICK_RETRY;
+            self.deadline.set(again);
             drop(state);
             self.shared.timer_waker.set(again);
             return;
@@ -155,7 +154,7 @@ impl<S: Shard> OwnedShard<S> {
     /// This broker no longer leads the partition in this epoch: drops all state (rule G2).
     pub fn resign(&self) {
         let before = std::mem::replace(&mut *self.state.lock(), State::Gone);
-        self.deadline.store(NEVER, Ordering::SeqCst);
+        self.deadline.set(Moment::NEVER);
         if let State::Active(active) = before {
             active.end(ErrorCode::NotCoordinator);
         }
@@ -206,10 +205,10 @@ impl<S: Shard> OwnedShard<S> {
             }
         };
         let has_new_image = self.has_new_image.load(Ordering::SeqCst);
-        let next = if has_new_image { Some(self.shared.now().elapsed_ms) } else { active.timers.next() };
-        let deadline = next.unwrap_or(NEVER);
+        let next = if has_new_image { Some(self.shared.now().moment) } else { active.timers.next() };
+        let deadline = next.unwrap_or(Moment::NEVER);
         self.start_tasks(active);
-        self.deadline.store(deadline, Ordering::SeqCst);
+        self.deadline.set(deadline);
         drop(state);
         self.shared.timer_waker.set(deadline);
         work
@@ -275,14 +274,13 @@ impl<S: Shard> OwnedShard<S> {
             State::Active(active) if active.attempt == attempt => active.waiting_since(),
             _ => None,
         };
-        let waited = since.map_or(Duration::ZERO, |since| self.shared.clock.elapsed().saturating_sub(since));
+        let waited = since.map_or(Duration::ZERO, |since| self.shared.clock.moment() - since);
         // If no response waits now, one may start to wait during the sleep.
         tokio::time::sleep(timeout.saturating_sub(waited)).await;
         if let State::Active(active) = &mut *self.state.lock()
             && active.attempt == attempt
-            && let Some(until) = self.shared.clock.elapsed().checked_sub(timeout)
         {
-            active.give_up(until);
+            active.give_up(self.shared.clock.moment() - timeout);
         }
     }
 
@@ -309,7 +307,7 @@ impl<S: Shard> OwnedShard<S> {
             *state = State::Loading(again);
         }
         drop(state);
-        self.deadline.store(NEVER, Ordering::SeqCst);
+        self.deadline.set(Moment::NEVER);
         active.end(refused.code());
         if leads {
             self.shared.totals.lock().dropped += 1;
@@ -346,10 +344,10 @@ impl<S: Shard> OwnedShard<S> {
         }
         let this = Arc::clone(self);
         task::spawn_on(&self.shared.runtime, async move {
-            let begun = this.shared.clock.elapsed();
+            let begun = this.shared.clock.moment();
             match this.replayed(attempt).await {
                 Ok(Some((shard, end, replayed))) => {
-                    let took = this.shared.clock.elapsed().saturating_sub(begun);
+                    let took = this.shared.clock.moment() - begun;
                     this.shared.totals.lock().loaded(took, &replayed);
                     this.log_loaded(took, &replayed);
                     this.activate(attempt, shard, end);

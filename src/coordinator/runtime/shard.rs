@@ -1,7 +1,7 @@
 //! The interface between the logic of a coordinator and the runtime.
 
 use bytes::Bytes;
-use ketcd_base::types::{LeaderEpoch, Millis, Producer, ProducerId};
+use ketcd_base::types::{LeaderEpoch, Millis, Moment, Producer, ProducerId};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::codec::reader::DecodeError;
 use ketcd_protocol::records::marker::EndMarker;
@@ -53,7 +53,7 @@ pub trait Shard: Default + Send + 'static {
 
     /// Handles every expired deadline.
     fn tick(&mut self, context: &mut Context<'_, Self>) {
-        while let Some(timer) = context.timers.pop_due(context.now.elapsed_ms) {
+        while let Some(timer) = context.timers.pop_due(context.now.moment) {
             self.on_timer(context, timer);
         }
     }
@@ -79,8 +79,8 @@ pub struct Ticket(pub u64);
 pub struct Now {
     /// Wall clock: for timestamps in records. May jump.
     pub wall_ms: Millis,
-    /// Monotonic clock in milliseconds: for sessions and deadlines.
-    pub elapsed_ms: Millis,
+    /// The monotonic clock, for sessions and deadlines.
+    pub moment: Moment,
     /// How much earlier than `wall_ms` it may be, while the clocks of the brokers differ or have jumped.
     pub uncertainty_ms: Millis,
 }

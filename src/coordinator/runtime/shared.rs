@@ -37,9 +37,9 @@ pub(super) struct Shared<S: Shard> {
 
 impl<S: Shard> Shared<S> {
     pub fn now(&self) -> Now {
-        let elapsed_ms = self.clock.elapsed_ms();
+        let moment = self.clock.moment();
         let wall_ms = self.clock.latest_ms();
-        Now { wall_ms, elapsed_ms, uncertainty_ms: wall_ms.saturating_sub(self.clock.earliest_ms()).max(0) }
+        Now { wall_ms, moment, uncertainty_ms: wall_ms.saturating_sub(self.clock.earliest_ms()).max(0) }
     }
 
     pub fn next_ticket(&self) -> Ticket {

@@ -95,7 +95,7 @@ impl Shard for TransactionShard {
         }
         context
             .timers
-            .set(Timer::Expiration, context.now.elapsed_ms + context.settings.id_expiration_check_ms);
+            .set(Timer::Expiration, context.now.moment.plus_ms(context.settings.id_expiration_check_ms));
     }
 
     fn step(&mut self, context: &mut Context<'_>, ticket: Ticket, command: Command) {
@@ -148,7 +148,7 @@ impl TransactionShard {
             && known.waiting.len() < WAITING_MAX
         {
             if known.waiting.is_empty() {
-                context.timers.set(Timer::Waiting(id.clone()), context.now.elapsed_ms + WAIT_MS);
+                context.timers.set(Timer::Waiting(id.clone()), context.now.moment.plus_ms(WAIT_MS));
             }
             known.waiting.push((ticket, command));
             return;
@@ -237,7 +237,7 @@ impl TransactionShard {
             self.ids.remove(&id);
             context.write(Record { id, value: None });
         }
-        context.timers.set(Timer::Expiration, context.now.elapsed_ms + pause);
+        context.timers.set(Timer::Expiration, context.now.moment.plus_ms(pause));
     }
 }
 
@@ -297,7 +297,7 @@ fn set_timeout(context: &mut Context<'_>, id: &TransactionalId, transaction: &Tr
     if transaction.state == State::Ongoing {
         let age = context.now.wall_ms.saturating_sub(transaction.started_ms).max(0);
         let left = Millis::from(transaction.timeout_ms).saturating_sub(age).max(0);
-        context.timers.set(Timer::Timeout(id.clone()), context.now.elapsed_ms + left);
+        context.timers.set(Timer::Timeout(id.clone()), context.now.moment.plus_ms(left));
     }
 }
 

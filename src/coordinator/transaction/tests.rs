@@ -76,7 +76,7 @@ impl World {
     }
 
     fn pass(&mut self, ms: i64) {
-        self.now.elapsed_ms += ms;
+        self.now.moment = self.now.moment.plus_ms(ms);
         self.now.wall_ms += ms;
         let result = self.shard.tick(self.now, &SETTINGS, &ClusterImage::default());
         self.take(result);

@@ -14,7 +14,7 @@ use super::{ResponseStream, RpcResult, Service};
 impl Service {
     /// Renews a lease. TTL 0 means that it does not exist.
     fn renew(&self, id: i64) -> PbLeaseKeepAliveResponse {
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let ttl = self.state.write().leases.renew(id, now).unwrap_or(0);
         PbLeaseKeepAliveResponse { header: self.current_header(), id, ttl }
     }
@@ -59,7 +59,7 @@ impl PbLeaseService for Service {
         request: Request<PbLeaseTimeToLiveRequest>,
     ) -> RpcResult<PbLeaseTimeToLiveResponse> {
         let PbLeaseTimeToLiveRequest { id, keys } = request.into_inner();
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let (store, visible) = self.state.read();
         let mut response = PbLeaseTimeToLiveResponse {
             header: Some(self.header(visible)),
@@ -69,7 +69,7 @@ impl PbLeaseService for Service {
         };
         // Rounded down, and -1 for a lease that has expired or does not exist, as in etcd.
         if let Some(lease) = store.leases.get(id).filter(|lease| lease.deadline > now) {
-            response.ttl = i64::try_from(lease.deadline.saturating_sub(now).as_secs()).unwrap_or(i64::MAX);
+            response.ttl = i64::try_from((lease.deadline - now).as_secs()).unwrap_or(i64::MAX);
             response.granted_ttl = lease.ttl;
             if keys {
                 response.keys = lease.keys.iter().map(|key| key.to_vec()).collect();

@@ -61,7 +61,7 @@ impl RequestContext {
     /// ones. The client cannot choose what identifies it here (rule X13).
     pub fn may_log(&self) -> Option<u32> {
         let client = (self.connection.login.principal(), self.connection.peer.ip());
-        self.broker.auth.denials.admit(client, self.broker.cx.clock.elapsed())
+        self.broker.auth.denials.admit(client, self.broker.cx.clock.moment())
     }
 
     /// Logs what the client was denied, at most once per second and client.

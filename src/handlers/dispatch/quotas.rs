@@ -5,8 +5,8 @@ use std::pin::pin;
 use std::time::Duration;
 
 use kafka_protocol::protocol::StrBytes;
-use ketcd_base::types::Clock;
 use ketcd_base::types::quota::Quota;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_broker::auth::quotas::Limit;
 use ketcd_broker::errors::ApiError;
 use ketcd_protocol::error::ErrorCode;
@@ -21,7 +21,7 @@ pub fn millis(pause: Duration) -> i32 {
 /// The time of a thread that a request uses, for a client with a quota for it.
 pub struct ThreadTime {
     limit: Limit,
-    begun: Duration,
+    begun: Moment,
 }
 
 impl RequestContext {
@@ -48,13 +48,13 @@ impl RequestContext {
     /// Starts to measure the time of this thread.
     pub fn begin_thread_time(&self) -> Option<ThreadTime> {
         let limit = self.limit(Quota::RequestPercentage)?;
-        Some(ThreadTime { limit, begun: self.broker.cx.clock.elapsed() })
+        Some(ThreadTime { limit, begun: self.broker.cx.clock.moment() })
     }
 
     /// Counts the time since [`RequestContext::begin_thread_time`]. Returns how long the client must pause.
     pub fn end_thread_time(&self, time: Option<ThreadTime>) -> Duration {
         time.map_or(Duration::ZERO, |ThreadTime { limit, begun }| {
-            self.count_thread_time(&limit, self.broker.cx.clock.elapsed() - begun)
+            self.count_thread_time(&limit, self.broker.cx.clock.moment() - begun)
         })
     }
 
@@ -76,9 +76,9 @@ async fn thread_time_of<T>(work: impl Future<Output = T>, clock: &Clock) -> (T, 
     let mut work = pin!(work);
     let mut time = Duration::ZERO;
     let output = poll_fn(|task| {
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         let step = work.as_mut().poll(task);
-        time += clock.elapsed() - begun;
+        time += clock.moment() - begun;
         step
     });
     (output.await, time)

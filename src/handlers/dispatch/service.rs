@@ -67,8 +67,7 @@ impl BrokerService {
             client_id = client_id.map(|id| text(id.as_str()));
         }
         let mut context = context(version, header.correlation_id, client_id);
-        if !BEFORE_LOGIN.contains(&key)
-            && !connection.login.admits_requests(|| self.broker.cx.clock.elapsed())
+        if !BEFORE_LOGIN.contains(&key) && !connection.login.admits_requests(|| self.broker.cx.clock.moment())
         {
             return Err(CloseReason::NotAuthenticated { api: apis::name(key) });
         }

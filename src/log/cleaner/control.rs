@@ -11,7 +11,7 @@ use std::time::Duration;
 use arc_swap::ArcSwap;
 use ketcd_base::telemetry::events;
 use ketcd_base::types::throttle::Throttle;
-use ketcd_base::types::{Clock, Millis, TopicPartition};
+use ketcd_base::types::{Clock, Millis, Moment, TopicPartition};
 use ketcd_base::{debug, error, info, warn};
 use ketcd_config::{CleanerConfig, TopicConfig};
 use parking_lot::Mutex;
@@ -68,8 +68,8 @@ pub struct Control {
     logs: Arc<LogTable>,
     clock: Clock,
     throttle: Mutex<Throttle>,
-    /// When the next survey is due, on [`Clock::elapsed`].
-    next_survey: Mutex<Duration>,
+    /// When the next survey is due, on [`Clock::moment`].
+    next_survey: Mutex<Moment>,
 }
 
 /// The turn of a log. No other thread takes the log until this is dropped.
@@ -108,7 +108,7 @@ impl Control {
     /// Counts `bytes` of I/O, and waits as long as the configured rate requires.
     pub fn wait_for_rate(&self, bytes: usize) {
         let rate = self.config.load().io_max_bytes_per_second;
-        let pause = self.throttle.lock().add(bytes as f64, rate, self.clock.elapsed());
+        let pause = self.throttle.lock().add(bytes as f64, rate, self.clock.moment());
         // A rate of 0 does not limit.
         if rate > 0.0 && !pause.is_zero() {
             self.stop.wait(pause);
@@ -117,7 +117,7 @@ impl Control {
 
     /// Makes a thread survey the logs soon, whether it pauses or cleans.
     pub fn request_survey(&self) {
-        *self.next_survey.lock() = Duration::ZERO;
+        *self.next_survey.lock() = Moment::BOOT;
         self.stop.wake();
     }
 
@@ -167,7 +167,7 @@ impl Control {
 
     /// Returns the logs that have been due for too long, with the longest delay first.
     pub fn delayed(&self) -> Vec<DelayedLog> {
-        let mut delayed: Vec<_> = (self.schedule.lock().delays(self.clock.elapsed()))
+        let mut delayed: Vec<_> = (self.schedule.lock().delays(self.clock.moment()))
             .map(|(partition, delay)| DelayedLog { partition: partition.clone(), delay })
             .collect();
 
@@ -187,12 +187,12 @@ impl Control {
     }
 
     fn is_survey_due(&self) -> bool {
-        self.clock.elapsed() >= *self.next_survey.lock()
+        self.clock.moment() >= *self.next_survey.lock()
     }
 
     /// Fills the schedule with the logs that are due (Kafka's `grabFilthiestCompactedLog`).
     fn survey(&self) {
-        *self.next_survey.lock() = self.clock.elapsed().saturating_add(self.backoff());
+        *self.next_survey.lock() = self.clock.moment() + self.backoff();
         self.planner.forget_deleted_logs();
         let mut logs: Vec<Arc<Log>> = self.logs.lock().values().cloned().collect();
         logs.retain(|log| log.config_ref().cleanup_compact);
@@ -215,7 +215,7 @@ impl Control {
             }
         }
 
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let mut schedule = self.schedule.lock();
         schedule.fill(due, &skipped, now);
         let delay_max = schedule.delays(now).map(|(_, delay)| delay).max().unwrap_or_default();

@@ -2,16 +2,17 @@
 
 use std::collections::{HashMap, HashSet};
 use std::sync::{Arc, Weak};
+use std::time::Duration;
 
 use ketcd_base::debug;
-use ketcd_base::types::{Millis, TopicPartition};
+use ketcd_base::types::{Moment, TopicPartition};
 use parking_lot::Mutex;
 
 use crate::partition_log::Log;
 use crate::segment::{BlockingIo, Segment};
 
 /// The time until the next try for a log that could not be cleaned, for example because its disk was full.
-const RETRY_MS: Millis = 15_000;
+const RETRY_AFTER: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Default)]
 pub struct Obstacles {
@@ -21,8 +22,8 @@ pub struct Obstacles {
 
 #[derive(Debug)]
 enum Obstacle {
-    /// The log is tried again at this time of [`ketcd_base::types::Clock::elapsed_ms`].
-    Until(Millis),
+    /// The log is tried again at this time.
+    Until(Moment),
     /// The log cannot be cleaned as long as it has this segment.
     BadSegment(Weak<Segment>),
 }
@@ -30,7 +31,7 @@ enum Obstacle {
 impl Obstacles {
     /// Leaves the log alone for a while.
     pub fn postpone(&self, log: &Arc<Log>) {
-        self.add(log, Obstacle::Until(log.log_dir().clock.elapsed_ms().saturating_add(RETRY_MS)));
+        self.add(log, Obstacle::Until(log.log_dir().clock.moment() + RETRY_AFTER));
     }
 
     /// Leaves the log alone until the segment at `base` is replaced. Also checks that segment, so that
@@ -75,7 +76,7 @@ impl Obstacle {
             return false;
         }
         match self {
-            Self::Until(until) => log.log_dir().clock.elapsed_ms() < *until,
+            Self::Until(until) => log.log_dir().clock.moment() < *until,
             // A closed log has no list of its segments, so it may still have the bad one.
             Self::BadSegment(bad) => log
                 .segments()

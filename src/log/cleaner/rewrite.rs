@@ -81,7 +81,7 @@ impl<'a> Rewriter<'a> {
             // A cleaning can take longer than `delete.retention.ms`, so that time must not count from its
             // beginning.
             self.filter.delete_horizon = clock.latest_ms().saturating_add(self.run.topic.delete_retention_ms);
-            self.filter.kept_from = self.run.log.lock_expiry().kept_from(clock.elapsed());
+            self.filter.kept_from = self.run.log.lock_expiry().kept_from(clock.moment());
 
             self.clean_segment(&segment, segments.peek())?;
         }

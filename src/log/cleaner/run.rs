@@ -53,7 +53,7 @@ pub struct Cleaned {
 
 /// Cleans `log` as `plan` describes. Waits for the disk, and for the log's writer.
 pub fn clean(log: &Arc<Log>, plan: &CleaningPlan, turn: Turn, control: &Control) -> Result<Cleaned, Stopped> {
-    let started = log.log_dir().clock.elapsed();
+    let started = log.log_dir().clock.moment();
     let pace = IoThrottle::new(log, turn, control);
     let run =
         Run { log, config: control.config.load_full(), topic: log.config(), pace: &pace, control, turn };
@@ -72,7 +72,7 @@ pub fn clean(log: &Arc<Log>, plan: &CleaningPlan, turn: Turn, control: &Control)
         keys,
         bytes_read: pace.read.get(),
         bytes_written: pace.written.get(),
-        elapsed: log.log_dir().clock.elapsed().saturating_sub(started),
+        elapsed: log.log_dir().clock.moment() - started,
     })
 }
 

@@ -15,7 +15,7 @@
 use std::collections::{HashMap, HashSet, VecDeque};
 use std::time::Duration;
 
-use ketcd_base::types::TopicPartition;
+use ketcd_base::types::{Moment, TopicPartition};
 
 /// An urgent log up to this size is cleaned in the middle of another log's turn. At 125 MB/s, that takes a
 /// few seconds.
@@ -68,7 +68,7 @@ struct Queued {
 
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
-    due_since: Duration,
+    due_since: Moment,
     /// How long the log had been due at the last survey, if that found it blocked. Otherwise zero.
     blocked_for: Duration,
     ticket: u64,
@@ -78,7 +78,7 @@ struct Waiting {
 impl Schedule {
     /// Replaces the queue by the logs that are `due`. The `skipped` logs could not be checked, so they keep
     /// the time that they have waited. All other logs are clean or deleted.
-    pub fn fill(&mut self, mut due: Vec<DueLog>, skipped: &[TopicPartition], now: Duration) {
+    pub fn fill(&mut self, mut due: Vec<DueLog>, skipped: &[TopicPartition], now: Moment) {
         let mut before = std::mem::take(&mut self.waiting);
         self.waiting.extend(skipped.iter().filter_map(|partition| before.remove_entry(partition)));
 
@@ -92,8 +92,7 @@ impl Schedule {
                 ticket: self.take_ticket(),
                 has_too_many_keys: false,
             });
-            waiting.blocked_for =
-                if log.is_blocked { now.saturating_sub(waiting.due_since) } else { Duration::ZERO };
+            waiting.blocked_for = if log.is_blocked { now - waiting.due_since } else { Duration::ZERO };
             self.waiting.insert(log.partition.clone(), waiting);
             if !log.has_work {
                 continue;
@@ -148,8 +147,8 @@ impl Schedule {
     }
 
     /// Returns each log that has not caught up, and the time since it became due.
-    pub fn delays(&self, now: Duration) -> impl Iterator<Item = (&TopicPartition, Duration)> {
-        self.waiting.iter().map(move |(partition, one)| (partition, now.saturating_sub(one.due_since)))
+    pub fn delays(&self, now: Moment) -> impl Iterator<Item = (&TopicPartition, Duration)> {
+        self.waiting.iter().map(move |(partition, one)| (partition, now - one.due_since))
     }
 
     /// Returns how long a log had been due when the last survey found it blocked, or zero if it is not
@@ -197,7 +196,7 @@ mod tests {
     fn turns(logs: &[DueLog], count: usize) -> String {
         let mut schedule = Schedule::default();
         let turn = |_| {
-            schedule.fill(logs.to_vec(), &[], Duration::ZERO);
+            schedule.fill(logs.to_vec(), &[], Moment::BOOT);
             let partition = schedule.begin_turn().unwrap();
             let topic = partition.topic.as_str();
             let outcome = if topic == "A" { Outcome::TooManyKeys } else { Outcome::CaughtUp };
@@ -226,10 +225,10 @@ mod tests {
     fn only_small_urgent_logs_interrupt_and_no_log_has_two_turns_at_once() {
         let mut schedule = Schedule::default();
         let logs = vec![due("A", 0.9), urgent("B", INTERRUPTING_BYTES_MAX + 1), urgent("C", 1)];
-        schedule.fill(logs.clone(), &[], Duration::ZERO);
+        schedule.fill(logs.clone(), &[], Moment::BOOT);
         assert_eq!(schedule.begin_interruption(), Some(partition_of("C", 0)));
 
-        schedule.fill(logs, &[], Duration::ZERO);
+        schedule.fill(logs, &[], Moment::BOOT);
         assert_eq!(schedule.begin_interruption(), None);
     }
 
@@ -237,14 +236,15 @@ mod tests {
     fn delay_grows_until_the_log_has_caught_up() {
         let second = Duration::from_secs(1);
         let partition = partition_of("A", 0);
-        let delay = |schedule: &Schedule| schedule.delays(5 * second).map(|(_, delay)| delay).next();
+        let delay =
+            |schedule: &Schedule| schedule.delays(Moment::from_secs(5)).map(|(_, delay)| delay).next();
         let mut schedule = Schedule::default();
 
-        schedule.fill(vec![due("A", 0.9)], &[], second);
+        schedule.fill(vec![due("A", 0.9)], &[], Moment::from_secs(1));
         schedule.begin_turn();
-        schedule.fill(Vec::new(), std::slice::from_ref(&partition), 2 * second);
+        schedule.fill(Vec::new(), std::slice::from_ref(&partition), Moment::from_secs(2));
         schedule.end_turn(&partition, Outcome::TooManyKeys);
-        schedule.fill(vec![due("A", 0.9)], &[], 3 * second);
+        schedule.fill(vec![due("A", 0.9)], &[], Moment::from_secs(3));
         assert_eq!(delay(&schedule), Some(4 * second));
 
         schedule.begin_turn();

@@ -2,9 +2,9 @@
 
 use std::cell::Cell;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ketcd_base::sys::Map;
+use ketcd_base::types::Moment;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 
 use super::Stopped;
@@ -28,8 +28,8 @@ pub struct IoThrottle<'a> {
     pub read: Cell<u64>,
     pub written: Cell<u64>,
     since_check: Cell<usize>,
-    /// The earliest time of the next interruption, on [`ketcd_base::types::Clock::elapsed`].
-    next_interruption: Cell<Duration>,
+    /// The earliest time of the next interruption, on [`ketcd_base::types::Clock::moment`].
+    next_interruption: Cell<Moment>,
 }
 
 impl<'a> IoThrottle<'a> {
@@ -41,7 +41,7 @@ impl<'a> IoThrottle<'a> {
             read: Cell::new(0),
             written: Cell::new(0),
             since_check: Cell::new(0),
-            next_interruption: Cell::new(if turn == Turn::Whole { Duration::ZERO } else { Duration::MAX }),
+            next_interruption: Cell::new(if turn == Turn::Whole { Moment::BOOT } else { Moment::NEVER }),
         }
     }
 
@@ -77,12 +77,12 @@ impl<'a> IoThrottle<'a> {
 
     /// Lets urgent logs be cleaned now, as long as this cleaning keeps half of the thread's time.
     fn allow_interruption(&self) {
-        let now = || self.log.log_dir().clock.elapsed();
+        let now = || self.log.log_dir().clock.moment();
         let began = now();
         if began >= self.next_interruption.get() {
             self.control.interrupt(self.log);
             let ended = now();
-            self.next_interruption.set(ended + ended.saturating_sub(began));
+            self.next_interruption.set(ended + (ended - began));
         }
     }
 

@@ -5,7 +5,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{MaybeFuture, TopicPartition};
+use ketcd_base::types::{MaybeFuture, Moment, TopicPartition};
 use parking_lot::{Condvar, Mutex};
 use tokio::sync::oneshot;
 
@@ -33,7 +33,7 @@ pub(super) struct CheckpointWriter {
     /// request in flight.
     pending: Mutex<BTreeMap<Checkpoint, Vec<PendingChange>>>,
     /// When the last early write was asked for.
-    early_write_at: Mutex<Option<Duration>>,
+    early_write_at: Mutex<Option<Moment>>,
 }
 
 struct PendingChange {
@@ -114,7 +114,7 @@ impl LogDir {
     pub fn may_store_early(&self) -> bool {
         let parts = 1 + self.checkpoints.lock().lines(Checkpoint::HighWatermark) / EARLY_WRITE_LINES;
         let interval = EARLY_WRITE_INTERVAL.saturating_mul(u32::try_from(parts).unwrap_or(u32::MAX));
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
 
         let mut last = self.checkpoint_writer.early_write_at.lock();
         last.take_if(|at| now >= *at + interval);

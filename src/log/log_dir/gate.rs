@@ -8,12 +8,13 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 use std::io;
 use std::ops::Range;
+use std::time::Duration;
 
 use ketcd_base::sys::volume::is_full;
 use ketcd_base::sys::{DataFile, Volume};
 use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::labels::RemovalLabel;
-use ketcd_base::types::{Millis, TopicPartition};
+use ketcd_base::types::{Millis, Moment, TopicPartition};
 use ketcd_base::{info, warn};
 use parking_lot::Mutex;
 
@@ -23,7 +24,7 @@ use crate::format::file_names::{DELETE_DIRECTORY_SUFFIX, DELETED_SUFFIX, SEGMENT
 use crate::removal_reason::{RemovalReason, UNKNOWN_END};
 
 /// When the removal of deleted files is repeated after an error.
-const REMOVE_AGAIN_MS: Millis = 60_000;
+const REMOVE_AGAIN_AFTER: Duration = Duration::from_mins(1);
 /// A log directory remembers the removals of this many partitions, and then forgets the older half.
 const PARTITIONS_REMEMBERED_MAX: usize = 10_000;
 
@@ -51,7 +52,7 @@ pub(super) struct Gate {
 /// Renamed files that are removed at `due`.
 #[derive(Debug)]
 struct PendingDelete {
-    due: Millis,
+    due: Moment,
     /// Files and directories.
     paths: Vec<String>,
 }
@@ -175,17 +176,17 @@ impl LogDir {
 
     /// Schedules renamed files or directories for deletion after `delay_ms`: readers may still use them.
     fn schedule_delete(&self, paths: Vec<String>, delay_ms: Millis) {
-        let due = self.clock.elapsed_ms().saturating_add(delay_ms.max(0));
+        let due = self.clock.moment().plus_ms(delay_ms);
         self.gate.pending_deletes.lock().push(PendingDelete { due, paths });
     }
 
     /// Makes all scheduled files due at once. Their delay must not keep a disk full.
     pub fn end_delete_delays(&self) {
-        self.gate.pending_deletes.lock().iter_mut().for_each(|delete| delete.due = 0);
+        self.gate.pending_deletes.lock().iter_mut().for_each(|delete| delete.due = Moment::BOOT);
     }
 
-    /// Removes the scheduled files that are due at `now`, on [`ketcd_base::types::Clock::elapsed_ms`].
-    pub fn delete_due_files(&self, now: Millis) {
+    /// Removes the scheduled files that are due at `now`.
+    pub fn delete_due_files(&self, now: Moment) {
         let due: Vec<_> =
             self.gate.pending_deletes.lock().extract_if(.., |delete| delete.due <= now).collect();
         for mut delete in due {
@@ -195,7 +196,7 @@ impl LogDir {
             });
             if !delete.paths.is_empty() {
                 // For example, the process has too many open files.
-                delete.due = now.saturating_add(REMOVE_AGAIN_MS);
+                delete.due = now + REMOVE_AGAIN_AFTER;
                 self.gate.pending_deletes.lock().push(delete);
             }
         }

@@ -10,7 +10,7 @@ use std::sync::{Arc, Weak};
 use std::thread::JoinHandle;
 use std::time::Duration;
 
-use ketcd_base::types::Millis;
+use ketcd_base::types::{Millis, Moment};
 use ketcd_base::{debug, warn};
 use tokio::sync::oneshot::error::TryRecvError;
 
@@ -96,18 +96,18 @@ fn serve(shared: &Weak<LogDirsInner>, at: usize, stop: &Stop) {
 #[derive(Debug, Default)]
 pub(crate) struct HousekeepingState {
     number: u64,
-    next_retention: Millis,
+    /// When retention is next checked. The first round sets it.
+    next_retention: Option<Moment>,
     /// The confirmation of the topics' settings by etcd, while a retention check waits for it (rule S16).
     confirmation: Option<Confirmation>,
-    /// Next check for expired producers, on [`ketcd_base::types::Clock::elapsed_ms`].
-    next_expiry: Millis,
-    /// Next write of the high watermarks, on [`ketcd_base::types::Clock::elapsed`]. Checked once per round:
-    /// at most a second late.
-    next_high_watermarks: Duration,
-    /// When the recovery points are next written, on [`ketcd_base::types::Clock::elapsed`].
-    next_recovery_points: Duration,
-    /// When [`Segment::expire_checks`] is next called, on [`ketcd_base::types::Clock::elapsed`].
-    next_check_expiry: Duration,
+    /// When the producers are next checked for expiry.
+    next_expiry: Moment,
+    /// When the high watermarks are next written. Only a round writes them, so they may be a second late.
+    next_high_watermarks: Moment,
+    /// When the recovery points are next written.
+    next_recovery_points: Moment,
+    /// When [`Segment::expire_checks`] is next called.
+    next_check_expiry: Moment,
     point_syncs: SingleJob,
     /// Logs with open files, or with offsets that a checkpoint lacks. A round costs nothing for the others.
     active: Vec<Arc<Log>>,
@@ -117,7 +117,7 @@ impl HousekeepingState {
     /// Makes all work due that the next round would leave to a later one.
     pub fn make_all_due(&mut self) {
         *self = Self {
-            next_retention: Millis::MIN,
+            next_retention: Some(Moment::BOOT),
             confirmation: self.confirmation.take(),
             active: std::mem::take(&mut self.active),
             ..Self::default()
@@ -131,19 +131,16 @@ impl HousekeepingState {
         }
     }
 
+    /// Runs one round.
     pub fn next(&mut self, shared: &LogDirsInner, log_dir: &Arc<LogDir>) {
-        let now = shared.clock.earliest_ms();
-        // The wall clock can be set back.
-        let elapsed_ms = shared.clock.elapsed_ms();
-        self.retain_if_confirmed(shared, log_dir, now);
-        if elapsed_ms >= self.next_retention && self.confirmation.is_none() {
-            // The first check runs one interval after the start, unless a caller requested a round.
-            let first = self.next_retention == 0;
-            self.next_retention = elapsed_ms.saturating_add(shared.options.retention_check_interval_ms);
-            if !first && !with_retention_due(shared, log_dir, now).is_empty() {
-                self.confirmation = Some(log_dir.confirm_settings());
-                self.retain_if_confirmed(shared, log_dir, now);
-            }
+        let now_ms = shared.clock.earliest_ms();
+        let now = shared.clock.moment();
+        self.retain_if_confirmed(shared, log_dir, now_ms);
+        if self.take_retention_check(now, shared.options.retention_check_interval_ms)
+            && !with_retention_due(shared, log_dir, now_ms).is_empty()
+        {
+            self.confirmation = Some(log_dir.confirm_settings());
+            self.retain_if_confirmed(shared, log_dir, now_ms);
         }
 
         // ORDER: first, so that a directory counts as settled only if this round sees all of its recovered
@@ -162,14 +159,13 @@ impl HousekeepingState {
                 }
             });
         }
-        if shared.clock.elapsed() >= self.next_check_expiry {
-            self.next_check_expiry = shared.clock.elapsed() + CHECKS_LAST;
+        if now >= self.next_check_expiry {
+            self.next_check_expiry = now + CHECKS_LAST;
             for_each_segment(&self.active, Segment::expire_checks);
         }
-        if elapsed_ms >= self.next_expiry {
-            self.next_expiry =
-                elapsed_ms.saturating_add(shared.options.producer_id_expiration_check_interval_ms);
-            expire_producers(&self.active, now);
+        if now >= self.next_expiry {
+            self.next_expiry = now.plus_ms(shared.options.producer_id_expiration_check_interval_ms);
+            expire_producers(&self.active, now_ms);
         }
         let due = self.take_due(log_dir);
         log_dir.write_canary();
@@ -181,11 +177,22 @@ impl HousekeepingState {
             self.active.iter().filter(|log| log.has_deleted_segments()).for_each(Log::free_space);
         }
         if checkpoint(log_dir, self.active.iter().filter(|log| log.is_in(log_dir)), &due) {
-            log_dir.delete_due_files(elapsed_ms);
+            log_dir.delete_due_files(now);
         }
         log_dir.resume_removals();
         self.active.retain(stays_active);
         self.number += 1;
+    }
+
+    /// Returns whether a retention check is due, and then schedules the next one. The first check is due one
+    /// interval after the first round.
+    fn take_retention_check(&mut self, now: Moment, interval_ms: Millis) -> bool {
+        let next = self.next_retention.get_or_insert(now.plus_ms(interval_ms));
+        let is_due = *next <= now && self.confirmation.is_none();
+        if is_due {
+            *next = now.plus_ms(interval_ms);
+        }
+        is_due
     }
 
     /// Syncs the logs with old points one after the other, which leaves most of the disk to clients.
@@ -222,7 +229,7 @@ impl HousekeepingState {
 
     /// Returns the checkpoints that may lag and are due now.
     fn take_due(&mut self, log_dir: &LogDir) -> Vec<Checkpoint> {
-        let now = log_dir.clock.elapsed();
+        let now = log_dir.clock.moment();
         let mut due = Vec::new();
         let high_watermark_interval = log_dir.options.high_watermark_checkpoint_interval;
         for (kind, next, interval) in [
@@ -231,7 +238,7 @@ impl HousekeepingState {
         ] {
             if now >= *next {
                 let lines = log_dir.checkpoints.lock().lines(kind);
-                *next = now.saturating_add(interval.max(pause_after(lines)));
+                *next = now + interval.max(pause_after(lines));
                 due.push(kind);
             }
         }
@@ -277,7 +284,7 @@ fn maintain(log: &Arc<Log>) {
         active.expire_hot_bytes();
     }
 
-    let idle_s = log.log_dir().clock.elapsed().as_secs().saturating_sub(log.last_used_s());
+    let idle_s = (log.log_dir().clock.moment() - log.last_used()).as_secs();
     if idle_s <= IN_USE_S && !log.has_failed() {
         // The log records the failure. If a concurrent rename caused it, it ends when the log repeats the
         // check in its queue.

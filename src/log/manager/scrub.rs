@@ -66,7 +66,7 @@ pub(crate) fn serve(shared: &Weak<LogDirsInner>, stop: &Stop) {
         drop(all);
         let mut moved = |bytes: u32| {
             let rate = options.bytes_per_second as f64;
-            let wait = throttle.add(f64::from(bytes), rate, log.log_dir().clock.elapsed());
+            let wait = throttle.add(f64::from(bytes), rate, log.log_dir().clock.moment());
             !stop.wait(wait)
         };
         if !scrub(&log, stop, &mut moved) {

@@ -7,7 +7,7 @@ use std::sync::atomic::Ordering;
 
 use futures_util::future::BoxFuture;
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerEpoch, ids};
+use ketcd_base::types::{BrokerEpoch, Moment, ids};
 use ketcd_base::{error, warn};
 use uuid::Uuid;
 
@@ -191,7 +191,7 @@ impl LogDirsInner {
             let ends = LogEnds { directory_id, broker_epoch, logs: all };
             let is_clean = mine().all(|(_, end)| end.is_ok()) && log_dir.check().is_ok();
             if checkpoint(log_dir, mine().map(|(log, _)| log), &WRITTEN) {
-                log_dir.delete_due_files(i64::MAX);
+                log_dir.delete_due_files(Moment::NEVER);
             }
             // The disk may have been full before.
             checkpoint(log_dir, mine().map(|(log, _)| log), &WRITTEN);

@@ -155,14 +155,14 @@ impl Moves {
     }
 
     fn carry_out(&self, one: &Arc<Move>) {
-        let started = one.log.log_dir().clock.elapsed();
+        let started = one.log.log_dir().clock.moment();
         let partition = one.log.partition();
         let from = one.log.log_dir().path();
         let to = one.to.path();
         info!(%partition, from = %from.display(), to = %to.display(), "log is being moved");
         match self.copy(one) {
             Ok(()) => {
-                let elapsed = one.to.clock.elapsed().saturating_sub(started);
+                let elapsed = one.to.clock.moment() - started;
                 let bytes = one.copied_bytes.load(Ordering::Relaxed);
                 info!(%partition, to = %to.display(), bytes, ?elapsed, "log moved");
             }
@@ -253,7 +253,7 @@ impl Moves {
         // A log that is being moved is not idle.
         one.log.touch();
         loop {
-            let pause = self.throttle.add(std::mem::take(&mut bytes), None, one.to.clock.elapsed());
+            let pause = self.throttle.add(std::mem::take(&mut bytes), None, one.to.clock.moment());
             if one.is_cancelled() || self.stop.is_set() {
                 return Err(Stopped::Cancelled);
             }

@@ -22,7 +22,7 @@ use std::collections::BTreeMap;
 use std::io;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerId, LeaderEpoch, Offset};
+use ketcd_base::types::{BrokerId, LeaderEpoch, Moment, Offset};
 use parking_lot::{MappedMutexGuard, MutexGuard};
 
 use super::Log;
@@ -61,12 +61,12 @@ pub(crate) struct Expiry {
 #[derive(Debug, Clone, Copy)]
 struct Progress {
     last: FollowerFetch,
-    fetched_at: Duration,
-    advanced_at: Duration,
+    fetched_at: Moment,
+    advanced_at: Moment,
 }
 
 impl Expiry {
-    pub fn fetched(&mut self, fetch: FollowerFetch, log_start: Offset, now: Duration) {
+    pub fn fetched(&mut self, fetch: FollowerFetch, log_start: Offset, now: Moment) {
         // A copy is not continued if the follower has truncated its log, or if another broker may have led in
         // between. The follower may then have records from another log.
         let continued = self.complete.remove(&fetch.follower).filter(|before| {
@@ -87,7 +87,7 @@ impl Expiry {
 
     /// Returns the lowest offset that a copying follower still needs. Tombstones and markers at or after it
     /// must stay. Returns `i64::MAX` if no follower is copying.
-    pub fn kept_from(&self, now: Duration) -> i64 {
+    pub fn kept_from(&self, now: Moment) -> i64 {
         let is_copying =
             |one: &&Progress| now < one.fetched_at + ABSENT_AFTER && now < one.advanced_at + STALLED_AFTER;
         self.complete.values().filter(is_copying).map(|one| one.last.offset.get()).min().unwrap_or(i64::MAX)
@@ -116,7 +116,7 @@ impl Log {
     /// follower has not reached. Call it before reading the records for the fetch.
     pub fn note_fetch(&self, fetch: FollowerFetch) {
         if self.config_ref().cleanup_compact || self.removed_end() > Offset::ZERO {
-            self.lock_expiry().fetched(fetch, self.log_start_offset(), self.log_dir().clock.elapsed());
+            self.lock_expiry().fetched(fetch, self.log_start_offset(), self.log_dir().clock.moment());
         }
     }
 

@@ -7,8 +7,9 @@ use std::io;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
+use std::time::Duration;
 
-use ketcd_base::types::{MaybeFuture, Millis, Offset, TopicPartition};
+use ketcd_base::types::{MaybeFuture, Moment, Offset, TopicPartition};
 use ketcd_base::{info, warn};
 use ketcd_protocol::records::batch::BatchHeader;
 use parking_lot::Mutex;
@@ -21,7 +22,7 @@ use crate::log_dir::gate::{self, Permit};
 
 /// A log counts as failing only when its writes have failed for this long. A brief shortage of file
 /// descriptors must not move leaderships.
-const FAILING_AFTER_MS: Millis = 900;
+const FAILING_AFTER: Duration = Duration::from_millis(900);
 
 /// Says whether a log accepts records, and if not, why.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,9 +89,8 @@ struct LogFailure {
     cause: String,
     /// The log end offset at the time of the failure.
     end: Offset,
-    /// The time of the first failure since the log last worked, on the scale of
-    /// [`ketcd_base::types::Clock::elapsed_ms`].
-    since_ms: Millis,
+    /// The time of the first failure since the log last worked.
+    since: Moment,
     health: LogHealth,
     /// Whether a job of [`Log::try_again`] is already in the log's queue.
     is_queued: bool,
@@ -164,15 +164,15 @@ impl Log {
 
     pub(crate) fn note_not_written(&self, attempt: Attempt, error: &Unusable) {
         if matches!(error, Unusable::Io(_) | Unusable::DiskFull { .. }) {
-            self.note_failure(attempt, error, |failing_ms| {
-                if failing_ms < FAILING_AFTER_MS { LogHealth::Works } else { LogHealth::NotWritten }
+            self.note_failure(attempt, error, |failing_for| {
+                if failing_for < FAILING_AFTER { LogHealth::Works } else { LogHealth::NotWritten }
             });
         }
     }
 
     /// Remembers that `attempt` has failed. `health_after` gets the milliseconds since the first failure, and
     /// returns the log's health.
-    fn note_failure(&self, attempt: Attempt, error: &Unusable, health_after: impl Fn(Millis) -> LogHealth) {
+    fn note_failure(&self, attempt: Attempt, error: &Unusable, health_after: impl Fn(Duration) -> LogHealth) {
         let log_dir = self.log_dir();
         let cause = match error {
             Unusable::DiskFull { .. } if log_dir.space().lacks_inodes => {
@@ -184,7 +184,7 @@ impl Log {
             Unusable::Io(error) => error.to_string(),
             other => other.to_string(),
         };
-        let now_ms = log_dir.clock.elapsed_ms();
+        let now = log_dir.clock.moment();
         let end = self.log_end_offset();
         let mut failure = self.failure.last.lock();
         if failure.as_ref().is_some_and(|earlier| !attempt.replaces(earlier.attempt)) {
@@ -192,11 +192,10 @@ impl Log {
         }
 
         let before = failure.as_ref().map(|before| before.health);
-        let (since_ms, is_queued) =
-            failure.as_ref().map_or((now_ms, false), |it| (it.since_ms, it.is_queued));
-        let health = health_after(now_ms - since_ms);
+        let (since, is_queued) = failure.as_ref().map_or((now, false), |it| (it.since, it.is_queued));
+        let health = health_after(now - since);
         *failure =
-            Some(Box::new(LogFailure { attempt, cause: cause.clone(), end, since_ms, health, is_queued }));
+            Some(Box::new(LogFailure { attempt, cause: cause.clone(), end, since, health, is_queued }));
         let lacks_file = matches!(attempt, Attempt::Find) && health == LogHealth::NotWritten;
         self.failure.lacks_active_file.store(lacks_file, Ordering::Relaxed);
         drop(failure);

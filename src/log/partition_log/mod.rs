@@ -144,7 +144,7 @@ impl Log {
     ) -> Arc<Self> {
         let recovered = !matches!(closed, Closed::Unclean) && end.first_undecided != Some(UNKNOWN);
         let log = Arc::new_cyclic(|me| Self {
-            usage: Usage::new(registry, me, log_dir.clock.elapsed().as_secs()),
+            usage: Usage::new(registry, me, log_dir.clock.moment()),
             log_dir: ArcSwap::new(log_dir),
             partition,
             topic_id,

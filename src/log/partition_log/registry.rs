@@ -9,6 +9,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
 use ketcd_base::sys::host::Limits;
+use ketcd_base::types::{AtomicMoment, Moment};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
@@ -42,8 +43,8 @@ impl LogRegistry {
 pub(super) struct Usage {
     registry: Arc<LogRegistry>,
     log: Weak<Log>,
-    /// The time of the log's last use, in seconds of [`ketcd_base::types::Clock::elapsed`].
-    last_used_s: AtomicU64,
+    /// The second of the log's last use. It seldom changes, so threads that use the log seldom write it.
+    last_used: AtomicMoment,
     /// Whether housekeeping checks the log each second, which [`Log::activate`] asks for.
     is_active: AtomicBool,
     /// The log's key in [`OpenLogs`].
@@ -51,17 +52,23 @@ pub(super) struct Usage {
 }
 
 impl Usage {
-    pub fn new(registry: &Arc<LogRegistry>, log: &Weak<Log>, now_s: u64) -> Self {
+    pub fn new(registry: &Arc<LogRegistry>, log: &Weak<Log>, now: Moment) -> Self {
         let registry = Arc::clone(registry);
         let log = Weak::clone(log);
-        Self { registry, log, last_used_s: now_s.into(), is_active: false.into(), open_number: 0.into() }
+        Self {
+            registry,
+            log,
+            last_used: AtomicMoment::new(now.whole_second()),
+            is_active: false.into(),
+            open_number: 0.into(),
+        }
     }
 
     /// Marks the log as used now, by the clock of its `log_dir`.
     pub fn touch(&self, log_dir: &LogDir) {
-        let now = log_dir.clock.elapsed().as_secs();
-        if self.last_used_s.load(Ordering::Relaxed) != now {
-            self.last_used_s.store(now, Ordering::Relaxed);
+        let now = log_dir.clock.moment().whole_second();
+        if self.last_used.get() != now {
+            self.last_used.set(now);
         }
     }
 }
@@ -76,15 +83,15 @@ struct OpenLogs {
 #[derive(Debug)]
 struct OpenLog {
     log: Weak<Log>,
-    /// The value of [`Log::last_used_s`] when the log was opened or last considered for closing.
-    used_s: u64,
+    /// The value of [`Log::last_used`] when the log was opened or last considered for closing.
+    used: Moment,
 }
 
 impl OpenLogs {
     fn insert(&mut self, log: &Arc<Log>) {
         self.next += 1;
         log.usage.open_number.store(self.next, Ordering::Relaxed);
-        self.logs.insert(self.next, OpenLog { log: Arc::downgrade(log), used_s: log.last_used_s() });
+        self.logs.insert(self.next, OpenLog { log: Arc::downgrade(log), used: log.last_used() });
     }
 
     /// Removes and returns the logs that should be closed so that only `most` stay open. A log that was used
@@ -94,10 +101,10 @@ impl OpenLogs {
         let mut checks = self.logs.len();
         while self.logs.len() > most && checks > 0 {
             checks -= 1;
-            let Some((_, OpenLog { log, used_s })) = self.logs.pop_first() else { break };
+            let Some((_, OpenLog { log, used })) = self.logs.pop_first() else { break };
             let Some(log) = log.upgrade() else { continue };
             // A log with holes stays open, because closing its segments would forget that damage.
-            if log.last_used_s() > used_s || !log.holes().is_empty() {
+            if log.last_used() > used || !log.holes().is_empty() {
                 self.insert(&log);
             } else {
                 surplus.push(log);
@@ -120,8 +127,8 @@ impl Log {
         }
     }
 
-    pub(crate) fn last_used_s(&self) -> u64 {
-        self.usage.last_used_s.load(Ordering::Relaxed)
+    pub(crate) fn last_used(&self) -> Moment {
+        self.usage.last_used.get()
     }
 
     pub(crate) fn touch(&self) {

@@ -274,10 +274,10 @@ impl Writing<'_> {
     /// Writes a batch without copying it, and notes if Linux has delayed that write.
     fn write_large(&self, head: &[u8], body: &[u8], position: u64) -> std::io::Result<()> {
         let log_dir = self.log.log_dir();
-        let start = log_dir.clock.elapsed();
+        let start = log_dir.clock.moment();
         self.writer.file.write_both_at(head, body, position)?;
-        let end = log_dir.clock.elapsed();
-        if end.saturating_sub(start) > QUICK_WRITE_MAX {
+        let end = log_dir.clock.moment();
+        if end - start > QUICK_WRITE_MAX {
             self.log.note_delayed_writes();
         }
         Ok(())

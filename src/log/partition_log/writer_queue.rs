@@ -20,12 +20,12 @@
 use std::collections::VecDeque;
 use std::panic::{AssertUnwindSafe, catch_unwind};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicI64, Ordering};
+use std::sync::atomic::Ordering;
 use std::sync::mpsc::{self, RecvTimeoutError};
 use std::time::Duration;
 
 use ketcd_base::sys;
-use ketcd_base::types::MaybeFuture;
+use ketcd_base::types::{AtomicMoment, MaybeFuture};
 use ketcd_base::{debug, error, warn};
 use parking_lot::{Mutex, MutexGuard};
 
@@ -88,13 +88,13 @@ pub(super) struct Writes {
     quick: Mutex<()>,
     /// The time until which the log's writes count as delayed by Linux, on the scale of
     /// [`ketcd_base::types::Clock::elapsed_ms`].
-    pub delayed_until_ms: AtomicI64,
+    pub delayed_until: AtomicMoment,
 }
 
 impl Writes {
     pub fn new(closed: Closed) -> Self {
         let queue = Mutex::new(WriterQueue { state: WriterState::Closed(closed), waiting: VecDeque::new() });
-        Self { queue, quick: Mutex::new(()), delayed_until_ms: AtomicI64::new(0) }
+        Self { queue, quick: Mutex::new(()), delayed_until: AtomicMoment::default() }
     }
 }
 

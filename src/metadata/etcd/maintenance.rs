@@ -4,6 +4,7 @@
 use std::time::Duration;
 
 use etcd_client::{AlarmAction, AlarmType, Client, StatusResponse};
+use ketcd_base::types::Moment;
 use ketcd_base::{info, warn};
 use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
@@ -166,7 +167,7 @@ impl Compaction {
             self.note(context.connector.compact(BEFORE_ALL_REVISIONS).await);
         }
         if context.session.state(&context.cell.image()).is_controller()
-            && let Some(revision) = self.history.compact_at(context.clock.elapsed(), newest)
+            && let Some(revision) = self.history.compact_at(context.clock.moment(), newest)
         {
             let response = context.connector.compact(revision).await;
             match &response {
@@ -235,14 +236,14 @@ impl Connector {
 #[derive(Debug)]
 struct History {
     kept: Duration,
-    remembered: Option<(Duration, i64)>,
+    remembered: Option<(Moment, i64)>,
 }
 
 impl History {
     /// The revision to compact at, if one is due. `now` is the time since any fixed point.
-    fn compact_at(&mut self, now: Duration, revision: i64) -> Option<i64> {
+    fn compact_at(&mut self, now: Moment, revision: i64) -> Option<i64> {
         match self.remembered {
-            Some((since, _)) if now.saturating_sub(since) < self.kept => None,
+            Some((since, _)) if now - since < self.kept => None,
             remembered => {
                 self.remembered = Some((now, revision));
                 let (_, before) = remembered?;
@@ -264,19 +265,19 @@ mod tests {
     #[test]
     fn history_is_compacted_at_the_revision_of_five_minutes_ago() {
         let mut history = History { kept: minutes(5), remembered: None };
-        assert_eq!(history.compact_at(minutes(0), 100), None);
-        assert_eq!(history.compact_at(minutes(4), 140), None);
-        assert_eq!(history.compact_at(minutes(5), 150), Some(100));
-        assert_eq!(history.compact_at(minutes(9), 190), None);
-        assert_eq!(history.compact_at(minutes(10), 200), Some(150));
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(0)), 100), None);
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(4)), 140), None);
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(5)), 150), Some(100));
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(9)), 190), None);
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(10)), 200), Some(150));
     }
 
     #[test]
     fn nothing_is_compacted_if_nothing_was_written() {
         let mut history = History { kept: minutes(5), remembered: None };
-        assert_eq!(history.compact_at(minutes(0), 100), None);
-        assert_eq!(history.compact_at(minutes(5), 100), None);
-        assert_eq!(history.compact_at(minutes(10), 101), Some(100));
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(0)), 100), None);
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(5)), 100), None);
+        assert_eq!(history.compact_at(Moment::after_boot(minutes(10)), 101), Some(100));
     }
 
     #[test]

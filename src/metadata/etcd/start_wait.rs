@@ -3,7 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_base::{info, warn};
 use parking_lot::Mutex;
 
@@ -30,10 +30,10 @@ impl WaitReason {
 /// Measures the wait of one start.
 pub(crate) struct StartWait {
     clock: Clock,
-    begun: Duration,
+    begun: Moment,
     limit: Duration,
     reason: WaitReason,
-    logged_at: Option<Duration>,
+    logged_at: Option<Moment>,
     /// See [`crate::MetadataOptions::waits_for_operator`].
     pub waits_for_operator: bool,
 }
@@ -41,7 +41,7 @@ pub(crate) struct StartWait {
 impl StartWait {
     /// `limit` may be [`Duration::MAX`].
     pub fn begin(clock: Clock, limit: Duration, reason: WaitReason) -> Self {
-        Self { begun: clock.elapsed(), clock, limit, reason, logged_at: None, waits_for_operator: false }
+        Self { begun: clock.moment(), clock, limit, reason, logged_at: None, waits_for_operator: false }
     }
 
     /// Records that an attempt failed.
@@ -71,13 +71,13 @@ impl StartWait {
             MetadataError::Unreachable { why, .. } => why.clone(),
             error => error.to_string(),
         };
-        let now = self.clock.elapsed();
-        let since = now.saturating_sub(self.begun);
+        let now = self.clock.moment();
+        let since = now - self.begun;
         if since >= self.limit {
             return Err(if is_retriable { MetadataError::Unreachable { why, since } } else { error });
         }
         self.reason.set(Some(why.clone()));
-        if self.logged_at.is_none_or(|logged| now.saturating_sub(logged) >= LOG_INTERVAL) {
+        if self.logged_at.is_none_or(|logged| now - logged >= LOG_INTERVAL) {
             self.logged_at = Some(now);
             let limit = if self.limit == Duration::MAX {
                 "none".into()
@@ -102,7 +102,7 @@ impl StartWait {
     pub fn end(&self) {
         self.reason.set(None);
         if self.logged_at.is_some() {
-            let waited_s = self.clock.elapsed().saturating_sub(self.begun).as_secs();
+            let waited_s = (self.clock.moment() - self.begun).as_secs();
             info!(waited_s, "etcd is reachable: startup continues");
         }
     }

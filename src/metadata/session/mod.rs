@@ -10,11 +10,11 @@ pub(super) mod register;
 mod renewals;
 pub(super) mod supervisor;
 
-use std::sync::atomic::{AtomicBool, AtomicI64, AtomicU64, Ordering};
+use std::sync::atomic::{AtomicBool, AtomicI64, Ordering};
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerEpoch, BrokerId, Clock, ControllerEpoch, Failing};
+use ketcd_base::types::{AtomicMoment, BrokerEpoch, BrokerId, Clock, ControllerEpoch, Failing, Moment};
 use ketcd_base::{error, info, warn};
 use parking_lot::Mutex;
 use tokio::sync::{Notify, watch};
@@ -79,8 +79,8 @@ pub(super) struct Session {
     lease: AtomicI64,
     /// `create_revision` of this broker's candidate key; 0 if it is not a candidate.
     candidacy: AtomicI64,
-    /// The deadline of the lease, in milliseconds of [`Clock::elapsed`].
-    deadline_ms: AtomicU64,
+    /// The deadline of the lease.
+    deadline: AtomicMoment,
     /// Epoch of a registration that is gone from etcd. Overrides every renewal of its lease.
     lost_epoch: AtomicI64,
     outages: Mutex<Outages>,
@@ -147,7 +147,7 @@ impl Session {
     }
 
     fn remaining(&self) -> Duration {
-        Duration::from_millis(self.deadline_ms.load(Ordering::Acquire)).saturating_sub(self.clock.elapsed())
+        self.deadline.get() - self.clock.moment()
     }
 
     /// Whether the current registration is gone from etcd.
@@ -156,27 +156,22 @@ impl Session {
     }
 
     /// Stores a new registration.
-    fn registered(&self, broker: BrokerId, epoch: BrokerEpoch, lease: i64, deadline: Duration) {
+    fn registered(&self, broker: BrokerId, epoch: BrokerEpoch, lease: i64, deadline: Moment) {
         self.broker.get_or_init(|| broker);
         self.registration_failure.lock().end();
         self.candidacy.store(0, Ordering::Release);
         self.lease.store(lease, Ordering::Release);
         self.epoch.store(epoch.get(), Ordering::Release);
         self.check_registration(&self.newest_image.lock());
-        self.set_deadline(deadline);
+        self.deadline.set(deadline);
         self.registrations.send_replace(epoch);
         self.note_reachable(Traffic::Lease);
     }
 
     fn note_failed_registration(&self, error: MetadataError) {
-        if self.registration_failure.lock().note(error.clone(), self.clock.elapsed()) {
+        if self.registration_failure.lock().note(error.clone(), self.clock.moment()) {
             error!(%error, "cannot register again, this broker stays fenced");
         }
-    }
-
-    fn set_deadline(&self, deadline: Duration) {
-        let deadline_ms = u64::try_from(deadline.as_millis()).unwrap_or(u64::MAX);
-        self.deadline_ms.store(deadline_ms, Ordering::Release);
     }
 
     /// Notes that the registration `epoch` is gone: the broker is fenced from now on.
@@ -200,7 +195,7 @@ impl Session {
 
     /// Notes that etcd responded.
     pub fn note_reachable(&self, traffic: Traffic) {
-        let ended = self.outages.lock().works(traffic, self.clock.elapsed());
+        let ended = self.outages.lock().works(traffic, self.clock.moment());
         if let Some(lasted) = ended {
             let outage_ms = u64::try_from(lasted.as_millis()).unwrap_or(u64::MAX);
             info!(outage_ms, "etcd is reachable again");
@@ -209,7 +204,7 @@ impl Session {
 
     /// Notes that etcd did not respond.
     pub fn note_unreachable(&self, traffic: Traffic, why: &str) {
-        let begins = self.outages.lock().fails(traffic, why, self.clock.elapsed());
+        let begins = self.outages.lock().fails(traffic, why, self.clock.moment());
         if begins {
             warn!(why, "etcd is unreachable: requests are still served, metadata changes wait");
         }
@@ -257,13 +252,13 @@ impl Session {
         let Some(why) = outages.cause_of(Traffic::Lease) else { return Ok(()) };
         Err(MetadataError::Unreachable {
             why,
-            since: outages.current(self.clock.elapsed()).unwrap_or_default(),
+            since: outages.current(self.clock.moment()).unwrap_or_default(),
         })
     }
 
     /// Total time without a response, the current outage included.
     pub fn outage_total(&self) -> Duration {
-        self.outages.lock().total(self.clock.elapsed())
+        self.outages.lock().total(self.clock.moment())
     }
 
     /// Notes that data may have been lost: the next registration reports it.
@@ -353,7 +348,7 @@ impl Session {
         let refusal = self.refusal.lock().as_ref().map(ToString::to_string);
         let registration_error = self.registration_failure.lock().cause().cloned();
         let outages = self.outages.lock();
-        let outage = outages.current(self.clock.elapsed());
+        let outage = outages.current(self.clock.moment());
         SessionState {
             broker_id: self.broker().unwrap_or(BrokerId(-1)),
             broker_epoch: self.epoch(),
@@ -372,7 +367,7 @@ impl Session {
 
 /// The deadline of rule E6: the time just before the request was sent, plus the granted TTL, minus a margin
 /// for clocks that differ.
-fn deadline_of(sent: Duration, granted: Duration) -> Duration {
+fn deadline_of(sent: Moment, granted: Duration) -> Moment {
     let margin = Duration::from_millis(500).max(granted / 10);
     sent + granted.saturating_sub(margin)
 }
@@ -388,7 +383,7 @@ mod tests {
             BrokerId(1),
             BrokerEpoch(5),
             77,
-            deadline_of(clock.elapsed(), Duration::from_secs(9)),
+            deadline_of(clock.moment(), Duration::from_secs(9)),
         );
         session
     }
@@ -404,10 +399,11 @@ mod tests {
 
     #[test]
     fn deadline_counts_from_before_request_and_keeps_margin() {
+        let sent = Moment::from_secs(1);
         let second = Duration::from_secs(1);
-        assert_eq!(deadline_of(second, second * 9), Duration::from_millis(9_100));
-        assert_eq!(deadline_of(second, second * 2), Duration::from_millis(2_500));
-        assert_eq!(deadline_of(second, second / 4), second);
+        assert_eq!(deadline_of(sent, second * 9), Moment::from_millis(9_100));
+        assert_eq!(deadline_of(sent, second * 2), Moment::from_millis(2_500));
+        assert_eq!(deadline_of(sent, second / 4), sent);
     }
 
     #[test]
@@ -431,9 +427,9 @@ mod tests {
         assert!(!session.is_fenced());
         session.observe(&image(6, None));
         assert!(session.is_fenced());
-        session.set_deadline(Duration::from_secs(1_000_000));
+        session.deadline.set(Moment::from_secs(1_000_000));
         assert!(session.is_fenced());
-        session.registered(BrokerId(1), BrokerEpoch(9), 78, Duration::from_secs(1_000_000));
+        session.registered(BrokerId(1), BrokerEpoch(9), 78, Moment::from_secs(1_000_000));
         assert!(!session.is_fenced());
     }
 
@@ -441,7 +437,7 @@ mod tests {
     fn registration_that_ends_before_its_answer_arrives_is_lost() {
         let session = registered(&Clock::manual(1_000));
         session.observe(&image(10, None));
-        session.registered(BrokerId(1), BrokerEpoch(9), 78, Duration::from_secs(1_000_000));
+        session.registered(BrokerId(1), BrokerEpoch(9), 78, Moment::from_secs(1_000_000));
         assert!(session.is_lost());
     }
 
@@ -459,7 +455,7 @@ mod tests {
         let session = registered(&clock);
         let error = MetadataError::RolledBack { seen: 9, now: 3 };
         session.refuse(error.clone());
-        session.set_deadline(Duration::from_secs(1_000_000));
+        session.deadline.set(Moment::from_secs(1_000_000));
         assert!(session.is_fenced());
         assert_eq!(session.check_reachable(), Err(error));
         session.accept();

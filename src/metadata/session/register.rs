@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ketcd_base::types::ids::encode_uuid;
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerEpoch, BrokerId, random};
+use ketcd_base::types::{BrokerEpoch, BrokerId, Moment, random};
 use ketcd_base::{info, warn};
 use uuid::Uuid;
 
@@ -42,7 +42,7 @@ pub(crate) struct AcceptedRegistration {
     pub epoch: BrokerEpoch,
     pub lease: i64,
     pub granted: Duration,
-    pub deadline: Duration,
+    pub deadline: Moment,
 }
 
 /// Registers this broker in etcd.
@@ -100,7 +100,7 @@ impl Registrar {
             }
             // The lease comes after the checks: the grants of a broker that waits for an operator would hide
             // that etcd was restored.
-            let sent = self.options.clock.elapsed();
+            let sent = self.options.clock.moment();
             let (lease, granted) = self.connector.grant(self.options.session_ttl).await?;
             self.first = false;
             let id = self.take_node_id().await?;
@@ -389,8 +389,8 @@ impl Registrar {
 
     async fn ends_within(&self, registration: &Stored, limit: Duration) -> Result<bool, MetadataError> {
         let clock = &self.options.clock;
-        let until = clock.elapsed().saturating_add(limit);
-        while clock.elapsed() < until {
+        let until = clock.moment() + limit;
+        while clock.moment() < until {
             tokio::time::sleep(HOLDER_POLL).await;
             let (now, _) = self.connector.read(registration.key.clone()).await?;
             if now.is_none_or(|now| now.create_revision != registration.create_revision) {

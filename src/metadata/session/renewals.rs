@@ -11,7 +11,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use futures_util::stream::{FuturesUnordered, StreamExt as _};
 use ketcd_base::info;
-use ketcd_base::types::BrokerEpoch;
+use ketcd_base::types::{BrokerEpoch, Moment};
 use tokio::time::{Instant, sleep_until, timeout};
 
 use super::register::{AcceptedRegistration, Registrar};
@@ -27,7 +27,7 @@ pub(super) const RETRY: Duration = Duration::from_millis(500);
 #[derive(Debug)]
 pub(super) enum Renewal {
     Granted {
-        deadline: Duration,
+        deadline: Moment,
     },
     /// The lease or the registration is gone.
     Gone,
@@ -57,7 +57,7 @@ pub(super) struct Renewals {
 struct Sent {
     at: Instant,
     /// The same time on the clock of the session's deadline.
-    on_clock: Duration,
+    on_clock: Moment,
     /// Identifies the connection.
     generation: u64,
     opens_stream: bool,
@@ -139,7 +139,7 @@ impl Renewals {
         let stream = self.stream.take();
         let sent = Sent {
             at: Instant::now(),
-            on_clock: self.session.clock.elapsed(),
+            on_clock: self.session.clock.moment(),
             generation: stream.as_ref().map_or_else(|| lease.connector.generation(), |open| open.generation),
             opens_stream: stream.is_none(),
             reads_key: self.is_doubtful,

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerEpoch, task};
+use ketcd_base::types::{BrokerEpoch, Moment, task};
 use ketcd_base::{debug, info, warn};
 use tokio::sync::oneshot;
 use tokio::task::JoinHandle;
@@ -145,7 +145,7 @@ impl Supervisor {
         debug!(?renewal, lease = lease.id, "renewal");
         match renewal {
             Renewal::Granted { deadline } => {
-                self.session.set_deadline(deadline);
+                self.session.deadline.set(deadline);
                 self.session.note_reachable(Traffic::Lease);
                 self.campaign(lease.id, lease.epoch);
             }
@@ -238,7 +238,7 @@ impl Supervisor {
 
         let revoked =
             tokio::time::timeout(REVOKE_TIMEOUT, self.registrar.connector.revoke(held.lease.id)).await;
-        self.session.set_deadline(Duration::ZERO);
+        self.session.deadline.set(Moment::BOOT);
         match revoked {
             Ok(Ok(())) => info!(broker_epoch = %held.lease.epoch, "session closed"),
             Ok(Err(error)) => warn!(%error, "cannot revoke the lease: it will expire"),

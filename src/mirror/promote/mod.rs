@@ -105,9 +105,9 @@ async fn prepare(
 
     let ends = stable_source_ends(&mut clusters.source, names).await?;
     let groups = AffectedGroups::read(clusters, &options.groups, &ends).await?;
-    let quiet_until = clock.elapsed() + options.quiet_for;
+    let quiet_until = clock.moment() + options.quiet_for;
     let (mirrors, statuses) = wait_until_in_sync(clusters, names, &ends, waiting).await?;
-    tokio::time::sleep(quiet_until.saturating_sub(clock.elapsed())).await;
+    tokio::time::sleep(quiet_until - clock.moment()).await;
 
     check_unmoved(&ends, &stable_source_ends(&mut clusters.source, names).await?)?;
     groups.check_unmoved(&AffectedGroups::read(clusters, &options.groups, &ends).await?)?;
@@ -173,7 +173,7 @@ async fn wait_until_in_sync(
 ) -> Outcome<(Vec<Mirror>, Vec<MirrorStatus>)> {
     let clock = Clock::system();
     let mut most_copied = -1;
-    let mut grew_at = clock.elapsed();
+    let mut grew_at = clock.moment();
     loop {
         check_unmoved(ends, &stable_source_ends(&mut clusters.source, names).await?)?;
         let (mirrors, statuses) = compare(clusters, names).await?;
@@ -186,8 +186,8 @@ async fn wait_until_in_sync(
         let copied = partitions().filter_map(|partition| partition.mirror_end).fold(0, i64::saturating_add);
         if copied > most_copied {
             most_copied = copied;
-            grew_at = clock.elapsed();
-        } else if clock.elapsed().saturating_sub(grew_at) > STALLED_AFTER {
+            grew_at = clock.moment();
+        } else if clock.moment() - grew_at > STALLED_AFTER {
             return Err(stalled(behind));
         }
         waiting(statuses.iter().map(|status| status.lag).sum());

@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop};
-use ketcd_base::types::{Failing, Millis};
+use ketcd_base::types::{Failing, Millis, Moment};
 use ketcd_operations::client::incomplete::may_pass;
 use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::ByPartition;
@@ -51,7 +51,7 @@ impl TopicCopy {
         mirror: &Mirror,
         partitions: usize,
         routes: &ByPartition<Route>,
-        now: Duration,
+        now: Moment,
     ) -> Vec<MirrorChange> {
         let mut changes = Vec::new();
         for index in (0..).take(partitions) {
@@ -74,12 +74,12 @@ impl TopicCopy {
     }
 
     /// Whether `partition` needs an inspection at the time `now`.
-    pub fn is_due(&self, partition: i32, now: Duration) -> bool {
+    pub fn is_due(&self, partition: i32, now: Moment) -> bool {
         self.partitions.get(&partition).and_then(PartitionCopy::inspect_at).is_some_and(|at| at <= now)
     }
 
     /// When the next partition needs an inspection.
-    pub fn next_inspection(&self) -> Option<Duration> {
+    pub fn next_inspection(&self) -> Option<Moment> {
         self.partitions.values().filter_map(PartitionCopy::inspect_at).min()
     }
 
@@ -89,7 +89,7 @@ impl TopicCopy {
         &mut self,
         mirror: &Mirror,
         inspections: &mut ByPartition<Outcome<Inspection>>,
-        now: Duration,
+        now: Moment,
     ) -> (Vec<MirrorChange>, Vec<(i32, Inspection)>) {
         let mut changes = Vec::new();
         let mut continuing = Vec::new();
@@ -118,7 +118,7 @@ impl TopicCopy {
         mirror: &Mirror,
         (partition, inspection): (i32, Inspection),
         route: Option<Route>,
-        now: Duration,
+        now: Moment,
     ) -> Option<Arc<Job>> {
         let copy = self.partitions.get_mut(&partition)?;
         let Some(route) = route else {
@@ -134,12 +134,12 @@ impl TopicCopy {
         Some(job)
     }
 
-    pub fn fail(&mut self, partition: i32, error: Error, now: Duration) {
+    pub fn fail(&mut self, partition: i32, error: Error, now: Moment) {
         self.partitions.entry(partition).or_default().fail(error, now);
     }
 
     /// Returns one problem for all partitions of `topic` whose failure has lasted until `now`.
-    pub fn problem(&self, topic: &str, now: Duration) -> Option<Error> {
+    pub fn problem(&self, topic: &str, now: Moment) -> Option<Error> {
         let mut failing = self.partitions.iter().filter_map(|(index, copy)| {
             let Cause { error, .. } = copy.failing.lasting_cause(QUIET_FAILURE, now)?;
             Some((index, error))
@@ -176,7 +176,7 @@ struct PartitionCopy {
     /// Whether `job` was still running at the last review.
     is_copying: bool,
     failing: Failing<Cause>,
-    inspect_at: Duration,
+    inspect_at: Moment,
 }
 
 /// Why the copy of a partition has failed.
@@ -194,7 +194,7 @@ impl PartitionCopy {
         partition: i32,
         route: Option<&Route>,
         mark: &MirrorMark,
-        now: Duration,
+        now: Moment,
     ) -> Option<MirrorChange> {
         if !self.is_copying {
             return None;
@@ -223,7 +223,7 @@ impl PartitionCopy {
     }
 
     /// When the partition needs an inspection, or `None` while it is being copied.
-    fn inspect_at(&self) -> Option<Duration> {
+    fn inspect_at(&self) -> Option<Moment> {
         (!self.is_copying).then_some(self.inspect_at)
     }
 
@@ -239,13 +239,13 @@ impl PartitionCopy {
         }
     }
 
-    fn fail(&mut self, error: Error, now: Duration) {
+    fn fail(&mut self, error: Error, now: Moment) {
         let mirror_end = self.job.as_ref().map_or(0, |job| job.cursor.lock().mirror_end());
         self.failing.note(Cause { mirror_end, error }, now);
         self.inspect_at = now + (self.failing.lasted(now) / 2).min(RETRY_PAUSE_MAX);
     }
 
-    fn stop(&mut self, partition: i32, stop: Stop, mark: &MirrorMark, now: Duration) -> Option<MirrorChange> {
+    fn stop(&mut self, partition: i32, stop: Stop, mark: &MirrorMark, now: Moment) -> Option<MirrorChange> {
         self.failing.end();
         self.inspect_at = now + STOPPED_PAUSE;
         let is_new = mark.stopped.get(&partition) != Some(&stop);

@@ -91,9 +91,9 @@ pub async fn run(address: String, options: LaneOptions, mut inbox: mpsc::Unbound
         }
         reader.jobs.extend(std::iter::from_fn(|| inbox.try_recv().ok()));
 
-        let begun = clock.elapsed();
+        let begun = clock.moment();
         (parcels, ()) = tokio::join!(reader.read(fetch_bytes), writer.write(parcels));
-        let took = clock.elapsed().saturating_sub(begun);
+        let took = clock.moment() - begun;
         fetch_bytes = adapted(fetch_bytes, took, reader.connector.timeout).min(options.fetch_bytes_max);
 
         let jobs = reader.jobs.len();

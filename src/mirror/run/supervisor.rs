@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ketcd_base::types::mirror::MirrorChange;
-use ketcd_base::types::{Clock, Failing, TopicId};
+use ketcd_base::types::{Clock, Failing, Moment, TopicId};
 use ketcd_operations::client::incomplete::may_pass;
 use ketcd_operations::client::offsets::{ByPartition, END, Isolation};
 use ketcd_operations::prelude::*;
@@ -46,7 +46,7 @@ pub struct Supervisor<'a> {
     promoted: BTreeSet<String>,
     /// The missing mirrors whose creation fails. Each round has the causes anew, so they are not kept.
     failing_creations: BTreeMap<String, Failing<()>>,
-    thorough_round_at: Duration,
+    thorough_round_at: Moment,
     /// Why settings could not be copied since the last thorough round began.
     setting_problems: Vec<Error>,
 }
@@ -69,7 +69,7 @@ impl<'a> Supervisor<'a> {
             copies: BTreeMap::new(),
             promoted: BTreeSet::new(),
             failing_creations: BTreeMap::new(),
-            thorough_round_at: Duration::ZERO,
+            thorough_round_at: Moment::BOOT,
             setting_problems: Vec::new(),
         }
     }
@@ -98,10 +98,10 @@ impl<'a> Supervisor<'a> {
         self.create_mirrors(&mut round).await?;
         self.add_partitions(&mut round).await;
 
-        let is_thorough = self.clock.elapsed() >= self.thorough_round_at;
+        let is_thorough = self.clock.moment() >= self.thorough_round_at;
         if is_thorough {
             let pause = THOROUGH_PAUSE + times(THOROUGH_PAUSE_PER_TOPIC, round.mirrors.len());
-            self.thorough_round_at = self.clock.elapsed() + pause;
+            self.thorough_round_at = self.clock.moment() + pause;
             self.setting_problems.clear();
             self.recall_shortened(&round).await;
         }
@@ -137,7 +137,7 @@ impl<'a> Supervisor<'a> {
             creation::create_mirrors(&mut self.clusters, &round.source.cluster_id, &round.missing, factor);
         let outcomes = created.await?;
 
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let mut earlier_failures = std::mem::take(&mut self.failing_creations);
         for (name, outcome) in outcomes {
             match outcome {
@@ -231,7 +231,7 @@ impl<'a> Supervisor<'a> {
             }
 
             let copy = self.copies.entry(mirror.id()).or_default();
-            let mut changes = copy.review(mirror, partitions, &round.routes, self.clock.elapsed());
+            let mut changes = copy.review(mirror, partitions, &round.routes, self.clock.moment());
             changes.extend(copy.renewal(&mirror.mark, topics));
             round.problems.extend(change_mark(&mut self.clusters.target, mirror, &changes).await.err());
         }
@@ -239,7 +239,7 @@ impl<'a> Supervisor<'a> {
 
     /// Returns the mirrors with only the partitions that need an inspection now.
     fn due_for_inspection(&self, round: &Round) -> Vec<Mirror> {
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let mut due = Vec::new();
         for mirror in &round.mirrors {
             // Without the source's settings, a job could not tell whether it may miss tombstones.
@@ -258,7 +258,7 @@ impl<'a> Supervisor<'a> {
 
     /// Writes the losses and stops that `inspections` show into the marks, and begins the other partitions.
     async fn resume(&mut self, round: &mut Round, mut inspections: ByPartition<Outcome<Inspection>>) {
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         for mirror in &mut round.mirrors {
             let Some(copy) = self.copies.get_mut(&mirror.id()) else { continue };
             let (changes, continuing) = copy.inspected(mirror, &mut inspections, now);
@@ -291,11 +291,11 @@ impl<'a> Supervisor<'a> {
 
         let ready = self.copies.values().filter(|copy| copy.setting_warnings.is_some());
         let next = ready.filter_map(TopicCopy::next_inspection).min();
-        next.map_or(regular, |at| at.saturating_sub(self.clock.elapsed()).min(regular))
+        next.map_or(regular, |at| (at - self.clock.moment()).min(regular))
     }
 
     fn report(&mut self, round: Round) {
-        let now = self.clock.elapsed();
+        let now = self.clock.moment();
         let mut problems = round.problems;
         problems.extend(self.setting_problems.iter().cloned());
         let mut published = BTreeMap::new();

@@ -30,10 +30,10 @@ impl UsageQuery {
         }
         if let Some(time) = self.rate {
             let clock = Clock::system();
-            let begun = clock.elapsed();
+            let begun = clock.moment();
             let before = cluster.known_offsets(topics, END).await;
             tokio::time::sleep(time).await;
-            let seconds = (clock.elapsed() - begun).as_secs_f64();
+            let seconds = (clock.moment() - begun).as_secs_f64();
             let rates =
                 cluster.known_offsets(topics, END).await.into_iter().filter_map(|(partition, end)| {
                     let records = (end.ok()? - before.get(&partition)?.as_ref().ok()?).max(0);

@@ -52,7 +52,7 @@ impl Finder {
         Box::pin(async move {
             let clock = Clock::system();
             let mut width = WINDOW_MIN;
-            let deadline = clock.elapsed() + TIME_MAX;
+            let deadline = clock.moment() + TIME_MAX;
             loop {
                 let windows = self.page.windows(width);
                 let Some(most) = WINDOWS_MAX.checked_div(i64::try_from(windows.len()).unwrap_or(i64::MAX))
@@ -61,7 +61,7 @@ impl Finder {
                 };
                 self = self.read(cluster, topic, windows).await?;
                 width = (width * 2).min(most).max(WINDOW_MIN);
-                if clock.elapsed() > deadline {
+                if clock.moment() > deadline {
                     break;
                 }
             }
@@ -78,11 +78,11 @@ impl Finder {
         let (firsts, ends) =
             windows.iter().map(|(index, window)| ((*index, window.start), (*index, window.end))).unzip();
         let mut reader = TopicReader::new(topic.clone(), firsts, Some(ends), self);
-        let deadline = Clock::system().elapsed() + cluster.timeout;
+        let deadline = Clock::system().moment() + cluster.timeout;
         while !reader.is_done() {
             let before = (reader.next.clone(), reader.needs_aborted());
             reader.round(cluster).await?;
-            let is_waiting = reader.is_behind() && Clock::system().elapsed() < deadline;
+            let is_waiting = reader.is_behind() && Clock::system().moment() < deadline;
             // A new leader may have fewer records than the one that told the end.
             if !is_waiting && before == (reader.next.clone(), reader.needs_aborted()) {
                 break;

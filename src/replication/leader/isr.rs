@@ -4,10 +4,8 @@
 //! change from [`Leader::propose`], marks it with [`Leader::sent`], and reports etcd's answer to
 //! [`Leader::outcome`].
 
-use std::time::Duration;
-
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerEpoch, BrokerId, PartitionEpoch};
+use ketcd_base::types::{BrokerEpoch, BrokerId, Moment, PartitionEpoch};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, ReplicaData, ReplicaEntry};
 use ketcd_metadata::txn::partition_ref::PartitionRef;
@@ -45,8 +43,8 @@ impl Leader {
     ///
     /// Call this before the first append after a pause. Followers do not repeat their positions for idle
     /// partitions, so they would otherwise seem to have lagged for the whole pause.
-    pub fn end_idle(&mut self, now: Duration) {
-        let at_least = now.saturating_sub(self.rules.lag_max - self.rules.lag_max / 3);
+    pub fn end_idle(&mut self, now: Moment) {
+        let at_least = now - (self.rules.lag_max - self.rules.lag_max / 3);
         for follower in self.followers.iter_mut().filter(|follower| follower.log_end >= Some(self.log_end)) {
             follower.caught_up_at = follower.caught_up_at.max(Some(at_least));
             follower.last_fetch = Some((now, self.log_end));
@@ -64,7 +62,7 @@ impl Leader {
     /// Returns `None` if nothing is needed, or while the outcome of a change is outstanding. The image in
     /// `at` must contain the partition record that was observed last. The caller reports the change as sent
     /// ([`Leader::sent`]), and later reports its outcome ([`Leader::outcome`]).
-    pub fn propose(&self, at: PartitionRef<'_>, now: Duration) -> Option<PartitionChange> {
+    pub fn propose(&self, at: PartitionRef<'_>, now: Moment) -> Option<PartitionChange> {
         let image = at.image;
         let waits =
             self.in_flight.is_some() && (self.pending.is_some() || !mutated(Mutation::L4OtherOutcome));
@@ -143,7 +141,7 @@ impl Leader {
     fn remaining_members(
         &self,
         image: &ClusterImage,
-        now: Duration,
+        now: Moment,
         reasons: &mut Vec<String>,
     ) -> Vec<ReplicaEntry> {
         let mut isr = Vec::new();
@@ -162,12 +160,7 @@ impl Leader {
 
     /// Returns why `entry` must leave the ISR, or `None` if it stays. The leader never removes itself
     /// (rule L6).
-    fn removal_reason(
-        &self,
-        entry: ReplicaEntry,
-        image: &ClusterImage,
-        now: Duration,
-    ) -> Option<&'static str> {
+    fn removal_reason(&self, entry: ReplicaEntry, image: &ClusterImage, now: Moment) -> Option<&'static str> {
         if entry.id == self.me.id {
             return mutated(Mutation::L6RemovesItself).then_some("seeded");
         }

@@ -13,10 +13,9 @@
 
 use std::cmp::Reverse;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerId, LeaderEpoch};
+use ketcd_base::types::{BrokerId, LeaderEpoch, Moment};
 use ketcd_metadata::image::{ClusterImage, ReplicaEntry};
 
 use super::{Follower, Leader};
@@ -28,7 +27,7 @@ use crate::links::{Link, LinkState, LinkTable};
 pub struct HandOver {
     pub(super) to: BrokerId,
     epoch: LeaderEpoch,
-    decided_at: Duration,
+    decided_at: Moment,
 }
 
 /// What a replica remembers from all the epochs in which it has led.
@@ -49,7 +48,7 @@ impl Leader {
         links: &Arc<LinkTable>,
         history: LeaderHistory,
         image: &ClusterImage,
-        now: Duration,
+        now: Moment,
     ) {
         self.links = Some(Arc::clone(links));
         self.has_unreplicated_writes = history.has_unreplicated_writes;
@@ -125,7 +124,7 @@ impl Leader {
     ///
     /// Only another hand-over can show whether the other brokers reach each other again. So the leader tries
     /// again after a pause, unless that would lose records written with `acks=0` or `acks=1`.
-    fn has_tried_hand_over(&self, history: LeaderHistory, now: Duration) -> bool {
+    fn has_tried_hand_over(&self, history: LeaderHistory, now: Moment) -> bool {
         let Some(last) = history.last_hand_over else { return false };
         if last.epoch == self.epoch || !self.began_with_hand_over || mutated(Mutation::L15Repeats) {
             return false;
@@ -144,7 +143,7 @@ impl Leader {
     /// the first replica instead, two brokers would only hand over to each other. If the leader has accepted
     /// writes with `acks=0` or `acks=1`, the successor is the member of the ISR that has the most records,
     /// and it must not lack a backlog.
-    fn successor(&self, image: &ClusterImage, history: LeaderHistory, now: Duration) -> Option<BrokerId> {
+    fn successor(&self, image: &ClusterImage, history: LeaderHistory, now: Moment) -> Option<BrokerId> {
         let replicas = &self.committed.replicas;
         let place = replicas.iter().position(|id| *id == self.me.id)?;
         let mut others = replicas.iter().copied().cycle().skip(place + 1).take(replicas.len() - 1);
@@ -164,7 +163,7 @@ impl Leader {
 
     /// Returns whether the member `id` of the ISR lacks more records than those that this leader accepted
     /// while it was detecting the broken link. A hand-over to that member would lose them.
-    fn lacks_backlog(&self, id: BrokerId, now: Duration) -> bool {
+    fn lacks_backlog(&self, id: BrokerId, now: Moment) -> bool {
         let Some(follower) = self.follower(id) else { return true };
         let is_late =
             |link: &Link| link.is_long_broken(now) && self.waits_for(link.reaction_time(), now).contains(&id);
@@ -237,7 +236,7 @@ mod tests {
     /// `seconds`, when brokers 2 and 3 have fetched up to `positions`.
     fn successor_after(seconds: u64, positions: [i64; 2]) -> Option<BrokerId> {
         let world = World::new(&[1, 2, 3]);
-        let now = secs(seconds);
+        let now = Moment::from_secs(seconds);
         let mut leader = world.leader(1, 2, 100, 0);
         for (follower, position) in [2, 3].into_iter().zip(positions) {
             leader.fetched(world.me(follower), at(position), now).unwrap();
@@ -247,7 +246,7 @@ mod tests {
 
     /// Breaks the links to brokers 2 and 3 of a leader that has accepted writes with `acks=1`, and returns
     /// the successor that it chooses.
-    fn successor_when_cut_off(world: &World, leader: &mut Leader, now: Duration) -> Option<BrokerId> {
+    fn successor_when_cut_off(world: &World, leader: &mut Leader, now: Moment) -> Option<BrokerId> {
         let mut links = LinkTable::new();
         for follower in [2, 3] {
             links.entry(id(follower)).or_insert_with(|| Link::new(secs(1))).failed(now);
@@ -269,18 +268,18 @@ mod tests {
         let world = World::with(&[1, 2], |state| state.isr.truncate(1));
         let mut leader = world.leader(1, 2, 10, 10);
         let history = LeaderHistory { has_unreplicated_writes: true, ..LeaderHistory::default() };
-        leader.observe_links(&Arc::default(), history, &world.image, secs(0));
+        leader.observe_links(&Arc::default(), history, &world.image, Moment::from_secs(0));
         leader.appended(at(100));
 
-        leader.fetched(world.me(2), at(10), secs(1)).unwrap();
+        leader.fetched(world.me(2), at(10), Moment::from_secs(1)).unwrap();
         assert!(!leader.may_grow(id(2)));
 
         leader.appended(at(150));
-        leader.fetched(world.me(2), at(100), secs(2)).unwrap();
+        leader.fetched(world.me(2), at(100), Moment::from_secs(2)).unwrap();
         assert!(!leader.may_grow(id(2)));
 
         leader.appended(at(200));
-        leader.fetched(world.me(2), at(150), secs(3)).unwrap();
+        leader.fetched(world.me(2), at(150), Moment::from_secs(3)).unwrap();
         assert!(leader.may_grow(id(2)));
     }
 
@@ -288,22 +287,22 @@ mod tests {
     fn follower_that_repeats_a_fetch_for_a_long_lease_is_a_successor() {
         let world = World::new(&[1, 2, 3]);
         let mut leader = world.leader(1, 2, 10, 10);
-        leader.fetched(world.me(2), at(10), secs(0)).unwrap();
+        leader.fetched(world.me(2), at(10), Moment::from_secs(0)).unwrap();
         leader.appended(at(100));
-        leader.fetched(world.me(2), at(10), secs(15)).unwrap();
+        leader.fetched(world.me(2), at(10), Moment::from_secs(15)).unwrap();
 
-        assert_eq!(successor_when_cut_off(&world, &mut leader, secs(15)), Some(id(2)));
+        assert_eq!(successor_when_cut_off(&world, &mut leader, Moment::from_secs(15)), Some(id(2)));
     }
 
     #[test]
     fn leader_hands_over_if_it_reaches_only_a_replica_that_still_copies_the_log() {
         let world = World::with(&[1, 2, 3, 4], |state| state.isr.truncate(3));
         let mut leader = world.leader(1, 2, 100, 100);
-        leader.fetched(world.me(4), at(10), secs(0)).unwrap();
-        assert_eq!(successor_when_cut_off(&world, &mut leader, secs(1)), Some(id(2)));
+        leader.fetched(world.me(4), at(10), Moment::from_secs(0)).unwrap();
+        assert_eq!(successor_when_cut_off(&world, &mut leader, Moment::from_secs(1)), Some(id(2)));
 
-        leader.fetched(world.me(4), at(100), secs(1)).unwrap();
-        assert_eq!(successor_when_cut_off(&world, &mut leader, secs(1)), None);
+        leader.fetched(world.me(4), at(100), Moment::from_secs(1)).unwrap();
+        assert_eq!(successor_when_cut_off(&world, &mut leader, Moment::from_secs(1)), None);
     }
 
     #[test]

@@ -5,7 +5,7 @@
 //! metadata images and the outcomes of its writes to etcd, and reads back the high watermark and the next
 //! change of the ISR. It must report only fetches that carry this leader epoch and whose log does not diverge
 //! from the leader's log (rules L3, L10). All times are readings of the caller's clock
-//! ([`Clock::elapsed`](ketcd_base::types::Clock::elapsed)).
+//! ([`Clock::moment`](ketcd_base::types::Clock::elapsed)).
 //!
 //! Unlike in Kafka, the leader itself writes changes of the ISR to the *partition record*, which is the
 //! partition's state in etcd. The *partition epoch* is the etcd revision of that record. The *maximal ISR*
@@ -35,7 +35,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, Moment, Offset, PartitionEpoch};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry};
 
 use self::backlog::Backlog;
@@ -95,7 +95,7 @@ pub struct Leader {
     /// saw it. It shows how long writes have been waiting for the followers.
     ///
     /// Invariant: `high_watermark < offset <= log_end`.
-    uncommitted: Option<(Offset, Duration)>,
+    uncommitted: Option<(Offset, Moment)>,
     /// The newest partition record that this leader has seen in an image. All decisions are based on it.
     ///
     /// Invariant: its leader epoch equals `epoch`, and its partition epoch never decreases (rule E14).
@@ -187,11 +187,11 @@ struct Follower {
     /// The last time at which the follower had all records of the leader. A member of the ISR also counts as
     /// caught up at the start of the epoch, and at the time when it joined. `None` means that the follower
     /// has not caught up since this epoch began, since it left the ISR, or since it registered again.
-    caught_up_at: Option<Duration>,
+    caught_up_at: Option<Moment>,
     /// The time of the follower's last fetch, and the leader's log end offset at that time.
     ///
     /// Invariant: this is set exactly if `log_end` is set.
-    last_fetch: Option<(Duration, Offset)>,
+    last_fetch: Option<(Moment, Offset)>,
     /// Whether the follower had not caught up for a third of `replica.lag.time.max.ms` when it last received
     /// records. Later fetches from the same position do not change this, because they show a bad link and not
     /// a slow follower.
@@ -207,8 +207,8 @@ struct Follower {
 }
 
 impl Follower {
-    fn is_caught_up(&self, now: Duration, lag_max: Duration) -> bool {
-        self.caught_up_at.is_some_and(|at| now.saturating_sub(at) <= lag_max)
+    fn is_caught_up(&self, now: Moment, lag_max: Duration) -> bool {
+        self.caught_up_at.is_some_and(|at| now - at <= lag_max)
     }
 }
 
@@ -222,7 +222,7 @@ impl Leader {
         rules: Rules,
         log_end: Offset,
         high_watermark: Offset,
-        now: Duration,
+        now: Moment,
     ) -> Self {
         let mut leader = Self {
             me,
@@ -313,7 +313,7 @@ impl Leader {
         state: &Arc<PartitionImage>,
         image: &ClusterImage,
         rules: Rules,
-        now: Duration,
+        now: Moment,
     ) -> bool {
         self.rules = rules;
         if state.leader_epoch == self.epoch && state.partition_epoch >= self.committed.partition_epoch {
@@ -329,7 +329,7 @@ impl Leader {
 
     /// Brings `followers`, `isr_size` and `eligible` up to date with the committed partition record and
     /// `image`. Returns whether a registered follower has to fetch again before its position counts.
-    fn update_followers(&mut self, image: &ClusterImage, now: Duration) -> bool {
+    fn update_followers(&mut self, image: &ClusterImage, now: Moment) -> bool {
         let mut awaits_fetch = false;
         let isr = &self.committed.isr;
         let others: Vec<ReplicaEntry> = isr.iter().filter(|entry| entry.id != self.me.id).copied().collect();
@@ -399,7 +399,7 @@ impl Leader {
         &mut self,
         from: ReplicaEntry,
         log_end: Offset,
-        now: Duration,
+        now: Moment,
     ) -> Result<bool, FollowerFetchError> {
         let leader_end = self.log_end;
         // The fetch of a follower that has all records waits for up to half of this time, so such a follower
@@ -494,7 +494,7 @@ impl Leader {
 
     /// Advances the high watermark to the offset that the whole maximal ISR has reached (rule L3), and
     /// returns it. The high watermark never decreases within an epoch.
-    pub fn advance(&mut self, now: Duration) -> Offset {
+    pub fn advance(&mut self, now: Moment) -> Offset {
         self.high_watermark = self.next_high_watermark(now);
         if self.uncommitted.is_none_or(|(end, _)| end <= self.high_watermark) {
             self.uncommitted = (self.high_watermark < self.log_end).then_some((self.log_end, now));
@@ -504,15 +504,15 @@ impl Leader {
 
     /// Returns the members of the ISR that lack records which were appended at least `time` ago. Writes with
     /// `acks=all` are waiting for these followers.
-    pub fn waits_for(&self, time: Duration, now: Duration) -> Vec<BrokerId> {
-        let old = self.uncommitted.filter(|(_, since)| now.saturating_sub(*since) >= time);
+    pub fn waits_for(&self, time: Duration, now: Moment) -> Vec<BrokerId> {
+        let old = self.uncommitted.filter(|(_, since)| now - *since >= time);
         let lacks = |follower: &&Follower| {
             follower.in_isr && old.is_some_and(|(end, _)| follower.log_end < Some(end))
         };
         self.followers.iter().filter(lacks).map(|follower| follower.id).collect()
     }
 
-    fn next_high_watermark(&self, now: Duration) -> Offset {
+    fn next_high_watermark(&self, now: Moment) -> Offset {
         if !mutated(Mutation::L3NoMinIsr)
             && (self.isr_size < self.min_isr() || self.has_eligible_outside_isr())
         {

@@ -53,7 +53,7 @@ mod tests;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerId, LeaderEpoch, PartitionEpoch};
+use ketcd_base::types::{BrokerId, LeaderEpoch, Moment, PartitionEpoch};
 use ketcd_config::TopicConfig;
 use ketcd_log::{LogHealth, RemovalReason};
 use ketcd_metadata::image::ReplicaEntry;
@@ -76,7 +76,7 @@ pub struct Life {
     /// The progress of a repair. It outlasts a change of `place`, because its job may still be running.
     repair: Repair,
     /// The time of the last [`Action::WakeAt`], while the replica still needs it.
-    wakes_at: Option<Duration>,
+    wakes_at: Option<Moment>,
 }
 
 /// Whether the broker has the replica's log open, and whether it should have.
@@ -166,7 +166,7 @@ pub enum Action {
     /// `expects_files`, a log without files may have been on a disk that is gone.
     Open { config: Arc<TopicConfig>, expects_files: bool },
     /// Report [`Event::Assigned`] again with the next image, or at this time.
-    OpenAgainAt(Duration),
+    OpenAgainAt(Moment),
     /// Tell the operator that the log may be in a log directory that cannot be used.
     ReportHidden,
     /// Before the replica leads, let its log skip to the largest offset that a group has committed.
@@ -182,7 +182,7 @@ pub enum Action {
     /// Run a job in the background, and report [`Event::Finished`]. A replica has one job at a time.
     Run(Job),
     /// Report [`Event::Observed`] at this time.
-    WakeAt(Duration),
+    WakeAt(Moment),
 
     /// End the replica's role for good, and keep its files.
     Close,
@@ -220,7 +220,7 @@ impl Life {
     }
 
     /// Applies an event, and returns what the broker must do, in order. `now` is a monotonic time.
-    pub fn step(&mut self, event: Event<'_>, now: Duration) -> Vec<Action> {
+    pub fn step(&mut self, event: Event<'_>, now: Moment) -> Vec<Action> {
         match event {
             Event::Assigned(assignment) => self.assign(&assignment, now),
             Event::Opened { lacks_files } => self.note_opened(lacks_files),
@@ -251,7 +251,7 @@ impl Life {
         self.place == Place::Removed || *self == Self::hosted() || *self == Self::unopened()
     }
 
-    fn observe(&mut self, condition: &Condition<'_>, now: Duration) -> Vec<Action> {
+    fn observe(&mut self, condition: &Condition<'_>, now: Moment) -> Vec<Action> {
         if !self.is_hosted() {
             return Vec::new();
         }
@@ -261,7 +261,7 @@ impl Life {
         actions
     }
 
-    fn finish_job(&mut self, outcome: Outcome, condition: &Condition<'_>, now: Duration) -> Vec<Action> {
+    fn finish_job(&mut self, outcome: Outcome, condition: &Condition<'_>, now: Moment) -> Vec<Action> {
         let is_hosted = self.is_hosted();
         let mut actions = self.repair.finish_job(outcome, condition, is_hosted, now);
         if is_hosted {
@@ -271,7 +271,7 @@ impl Life {
     }
 
     /// Returns the timer that the replica needs, unless an earlier one is still pending.
-    fn set_timer(&mut self, condition: &Condition<'_>, now: Duration) -> Option<Action> {
+    fn set_timer(&mut self, condition: &Condition<'_>, now: Moment) -> Option<Action> {
         let for_disk = disk::fails(condition).then(|| now + PACE);
         let Some(wanted) = for_disk.into_iter().chain(self.repair.paused_until()).min() else {
             self.wakes_at = None;

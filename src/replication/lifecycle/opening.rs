@@ -8,7 +8,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerEpoch, BrokerId};
+use ketcd_base::types::{BrokerEpoch, BrokerId, Moment};
 use ketcd_config::TopicConfig;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
 use ketcd_metadata::txn::partition_ref::PartitionRef;
@@ -49,7 +49,7 @@ impl Assignment<'_> {
 }
 
 impl Life {
-    pub(super) fn assign(&mut self, assignment: &Assignment<'_>, now: Duration) -> Vec<Action> {
+    pub(super) fn assign(&mut self, assignment: &Assignment<'_>, now: Moment) -> Vec<Action> {
         match self.place {
             Place::Unopened { is_hidden } => self.open(assignment, is_hidden, now),
             Place::Unassigned { used: None, .. } => self.open(assignment, false, now),
@@ -63,7 +63,7 @@ impl Life {
         }
     }
 
-    fn open(&mut self, assignment: &Assignment<'_>, was_hidden: bool, now: Duration) -> Vec<Action> {
+    fn open(&mut self, assignment: &Assignment<'_>, was_hidden: bool, now: Moment) -> Vec<Action> {
         self.place = Place::Unopened { is_hidden: was_hidden };
         let Some((topic, state)) = assignment.at.found() else { return Vec::new() };
         let again = Action::OpenAgainAt(now + OPEN_AGAIN);
@@ -102,7 +102,7 @@ impl Life {
         }
     }
 
-    pub(super) fn note_not_opened(&mut self, now: Duration) -> Vec<Action> {
+    pub(super) fn note_not_opened(&mut self, now: Moment) -> Vec<Action> {
         self.place = Place::Unopened { is_hidden: false };
         vec![Action::OpenAgainAt(now + OPEN_AGAIN)]
     }

@@ -5,9 +5,7 @@
 //! records that the cut removes. The agreement is void when another broker leads, while etcd is unreachable,
 //! and if the damage turns out to begin earlier. The follower then comes back with its log as it is.
 
-use std::time::Duration;
-
-use ketcd_base::types::{BrokerId, Offset};
+use ketcd_base::types::{BrokerId, Moment, Offset};
 use ketcd_client::reports::ReplicaHoles;
 use ketcd_log::Missing;
 use ketcd_metadata::txn::partitions::PartitionChange;
@@ -103,7 +101,7 @@ enum Activity {
     Busy,
     /// Nothing happens before `until`, unless the replica leaves `stage`.
     Paused {
-        until: Duration,
+        until: Moment,
         stage: Option<Stage>,
     },
 }
@@ -144,7 +142,7 @@ impl Repair {
         self.is_agreement_void = self.agreement.is_some();
     }
 
-    pub const fn paused_until(&self) -> Option<Duration> {
+    pub const fn paused_until(&self) -> Option<Moment> {
         match self.activity {
             Activity::Paused { until, .. } => Some(until),
             Activity::None | Activity::Busy => None,
@@ -152,7 +150,7 @@ impl Repair {
     }
 
     /// Takes the next step, unless a job is running or the repair pauses.
-    pub fn go_on(&mut self, condition: &Condition<'_>, now: Duration) -> Vec<Action> {
+    pub fn go_on(&mut self, condition: &Condition<'_>, now: Moment) -> Vec<Action> {
         match self.activity {
             Activity::Busy => Vec::new(),
             Activity::Paused { until, stage } if now < until && stage == condition.stage_of_repair() => {
@@ -162,7 +160,7 @@ impl Repair {
         }
     }
 
-    fn take_step(&mut self, condition: &Condition<'_>, now: Duration) -> Vec<Action> {
+    fn take_step(&mut self, condition: &Condition<'_>, now: Moment) -> Vec<Action> {
         let stage = condition.stage_of_repair();
         if condition.leads {
             *self = Self::NONE;
@@ -210,7 +208,7 @@ impl Repair {
         outcome: Outcome,
         condition: &Condition<'_>,
         is_hosted: bool,
-        now: Duration,
+        now: Moment,
     ) -> Vec<Action> {
         let stage = condition.stage_of_repair();
         match outcome {
@@ -267,14 +265,14 @@ impl Repair {
         (condition.other_leader() == Some(leader) && agreed.from <= fault.from).then_some(agreed.from)
     }
 
-    fn ask_leader(&mut self, fault: Fault, condition: &Condition<'_>, now: Duration) -> Vec<Action> {
+    fn ask_leader(&mut self, fault: Fault, condition: &Condition<'_>, now: Moment) -> Vec<Action> {
         match condition.other_leader() {
             Some(leader) => self.run(Job::AskLeader(Agreement { fault, leader })),
             None => self.pause(condition.stage_of_repair(), now),
         }
     }
 
-    fn go_offline(&mut self, cause: Cause, now: Duration) -> Vec<Action> {
+    fn go_offline(&mut self, cause: Cause, now: Moment) -> Vec<Action> {
         self.pause(Some(Stage::Pending), now);
         let has_missed_removals = cause == Cause::MissedRemovals;
         let reason = if has_missed_removals { OfflineReason::MissedRemovals } else { OfflineReason::Damaged };
@@ -286,7 +284,7 @@ impl Repair {
         vec![Action::Run(job)]
     }
 
-    fn pause(&mut self, stage: Option<Stage>, now: Duration) -> Vec<Action> {
+    fn pause(&mut self, stage: Option<Stage>, now: Moment) -> Vec<Action> {
         self.activity = Activity::Paused { until: now + PACE, stage };
         Vec::new()
     }

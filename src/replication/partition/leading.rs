@@ -42,7 +42,7 @@ impl Partition {
             ActiveRole::Leader(leader) => {
                 if !self.has_appends.load(Ordering::Relaxed) {
                     self.has_appends.store(true, Ordering::Relaxed);
-                    leader.end_idle(self.clock.elapsed());
+                    leader.end_idle(self.clock.moment());
                     self.request_isr_check();
                 }
                 leader.appended(log_end);
@@ -58,7 +58,7 @@ impl Partition {
     /// lock of [`Partition::active`], so that concurrent calls cannot move the high watermark back.
     pub(super) fn advance(&self, leader: &mut Leader) {
         let before = leader.high_watermark();
-        let after = leader.advance(self.clock.elapsed());
+        let after = leader.advance(self.clock.moment());
         debug_assert!(before <= after, "the high watermark of a leader goes back from {before} to {after}");
         if after == before {
             return;
@@ -87,7 +87,7 @@ impl Partition {
     /// Returns the in-sync followers that lack records which were appended at least `time` ago. The list is
     /// empty unless this broker leads a replicated partition.
     pub fn waits_for(&self, time: Duration) -> Vec<BrokerId> {
-        self.with_leader(|leader| leader.waits_for(time, self.clock.elapsed())).unwrap_or_default()
+        self.with_leader(|leader| leader.waits_for(time, self.clock.moment())).unwrap_or_default()
     }
 
     /// Returns whether enough replicas are in sync for acks=all (rule L7). Returns true unless this broker
@@ -144,7 +144,7 @@ impl Partition {
         let this = Arc::clone(self);
         // The caller may poll the results of several partitions one after the other, but their timeouts must
         // run concurrently.
-        let since = self.clock.elapsed();
+        let since = self.clock.moment();
         MaybeFuture::Pending(Box::pin(async move {
             let info = match appended {
                 MaybeFuture::Ready(appended) => appended?,
@@ -161,7 +161,7 @@ impl Partition {
 
             let end = info.last_offset.advance(1);
             let committed = this.wait_until(|| this.check_committed(end, epoch, true));
-            let left = within.saturating_sub(this.clock.elapsed().saturating_sub(since));
+            let left = within.saturating_sub(this.clock.moment() - since);
             match tokio::time::timeout(left, committed).await {
                 Ok(committed) => committed.map(|()| info).map_err(|error| this.producer_error(error)),
                 Err(_) => Err(PartitionError::TimedOut { partition: this.name.clone(), waited: within }),
@@ -428,7 +428,7 @@ impl Partition {
             return Ok(None);
         }
 
-        if leader.fetched(from, position.offset, self.clock.elapsed())? {
+        if leader.fetched(from, position.offset, self.clock.moment())? {
             if leader.begins_at(from.id, log_start) {
                 self.committed.notify_waiters();
             }
@@ -476,7 +476,7 @@ impl Partition {
                 last_hand_over: assigned.hand_over.as_deref().copied(),
                 has_unreplicated_writes: self.has_unreplicated_writes.load(Ordering::Relaxed),
             };
-            leader.observe_links(links, history, image, self.clock.elapsed());
+            leader.observe_links(links, history, image, self.clock.moment());
             // A follower that was about to join may have held the high watermark back.
             self.advance(leader);
         }
@@ -488,7 +488,7 @@ impl Partition {
     pub fn take_isr_change(&self, image: &ClusterImage) -> Option<(PartitionChange, LeaderEpoch)> {
         let mut active = self.active.lock();
         let ActiveRole::Leader(leader) = &mut *active else { return None };
-        let change = leader.propose(image.at(self.topic_id, self.name.partition), self.clock.elapsed())?;
+        let change = leader.propose(image.at(self.topic_id, self.name.partition), self.clock.moment())?;
         leader.sent(&change);
         // A proposed member belongs to the maximal ISR immediately (rule L4).
         self.advance(leader);

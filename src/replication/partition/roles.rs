@@ -227,7 +227,7 @@ impl Partition {
             ActiveRole::Starting(Start { leads: Some(leads), .. }) => **leads = applied.clone(),
             ActiveRole::Leader(leader) => {
                 let awaits_fetch =
-                    leader.observe(&applied.state, &applied.image, applied.rules, self.clock.elapsed());
+                    leader.observe(&applied.state, &applied.image, applied.rules, self.clock.moment());
                 self.advance(leader);
                 drop(active);
                 // DeleteRecords may be waiting for a follower that has just left the ISR or stopped.
@@ -353,7 +353,7 @@ impl Partition {
             }
             Some(Applied { state, image, me, rules }) => {
                 let high_watermark = self.log.high_watermark();
-                let now = self.clock.elapsed();
+                let now = self.clock.moment();
                 let mut leader = Leader::new(me, &state, &image, rules, log_end, high_watermark, now);
                 if let Some(unsettled) = assigned.unsettled.take() {
                     leader.resume(*unsettled);

@@ -2,11 +2,10 @@
 //! waits has a time limit.
 
 use std::sync::Arc;
-use std::time::Duration;
 
 use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared};
-use ketcd_base::types::{MaybeFuture, ProducerId, task};
+use ketcd_base::types::{MaybeFuture, Moment, ProducerId, task};
 use ketcd_log::{AppendError, AppendInfo, AppendOptions, Unusable};
 use ketcd_protocol::records::batch::ProducedBatch;
 use parking_lot::Mutex;
@@ -90,7 +89,7 @@ impl Partition {
 
         let mut permit = self.waiting_appends.join(producer_of(&batch));
         let this = Arc::clone(self);
-        let arrived = self.clock.elapsed();
+        let arrived = self.clock.moment();
         // The append runs in its own task, because later appends wait for it even if the caller does not poll
         // the result yet.
         let appended = task::run_on(&Handle::current(), async move {
@@ -117,7 +116,7 @@ impl Partition {
     async fn append_now<E: From<PartitionError>>(
         self: &Arc<Self>,
         permit: &AppendPermit,
-        arrived: Duration,
+        arrived: Moment,
         batch: ProducedBatch,
         acks: Acks,
         confirm: impl Fn() -> BoxFuture<'static, Result<AppendOptions, E>>,
@@ -126,7 +125,7 @@ impl Partition {
         loop {
             // After its time limit the client sends the batch again, so this attempt must not be stored any
             // more.
-            let left = acks.role_timeout.checked_sub(self.clock.elapsed().saturating_sub(arrived));
+            let left = acks.role_timeout.checked_sub(self.clock.moment() - arrived);
             let Some(left) = left else { return Err(self.role_not_ready().into()) };
             if permit.follows_failure() {
                 return Err(self.role_not_ready().into());

@@ -5,9 +5,9 @@
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
-use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
+use ketcd_base::types::Moment;
 use parking_lot::Mutex;
 
 use super::ServerExchange;
@@ -40,7 +40,7 @@ pub struct Client {
     pub by_token: bool,
     /// The time, by the broker's clock, at which the client must have authenticated again. `None` means
     /// never.
-    pub expires: Option<Duration>,
+    pub expires: Option<Moment>,
 }
 
 impl From<Principal> for Client {
@@ -105,7 +105,7 @@ impl Login {
     }
 
     /// Whether the client may send requests that are not part of an authentication.
-    pub fn admits_requests(&self, now: impl FnOnce() -> Duration) -> bool {
+    pub fn admits_requests(&self, now: impl FnOnce() -> Moment) -> bool {
         self.client.load().as_ref().is_some_and(|client| client.expires.is_none_or(|end| now() < end))
     }
 
@@ -193,13 +193,13 @@ mod tests {
     #[test]
     fn requests_are_admitted_between_authentication_and_its_end() {
         let login = Login::default();
-        let admits = |seconds| login.admits_requests(|| Duration::from_secs(seconds));
+        let admits = |seconds| login.admits_requests(|| Moment::from_secs(seconds));
         assert!(!admits(0));
         assert_eq!(login.take_exchange(), Err(IllegalSaslState), "the handshake comes first");
         login.begin(BEGUN).unwrap();
         assert_eq!(login.take_exchange(), Ok(BEGUN));
-        let admits = |seconds| login.admits_requests(|| Duration::from_secs(seconds));
-        let expires = Some(Duration::from_secs(5));
+        let admits = |seconds| login.admits_requests(|| Moment::from_secs(seconds));
+        let expires = Some(Moment::from_secs(5));
         login.succeed(Client { expires, ..Principal::user("a").into() }).unwrap();
         assert!(admits(4) && !admits(5));
         login.succeed(Principal::user("a").into()).unwrap();

@@ -1,8 +1,7 @@
 //! Keeps the reservations of one connection's responses, from the moment a response is ready until its last
 //! byte is written.
 
-use std::time::Duration;
-
+use ketcd_base::types::Moment;
 use ketcd_broker::requests::reservation::Reservation;
 
 /// The first bytes of a connection's unsent responses are outside of the budget. A socket normally takes them
@@ -12,7 +11,7 @@ const OWN_RESPONSE_BYTES: usize = 16 << 10;
 /// The time since which a response is ready, and how much the client had to read then to reach its end.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct Backlog {
-    pub(crate) since: Duration,
+    pub(crate) since: Moment,
     pub(crate) bytes: usize,
 }
 

@@ -8,6 +8,7 @@ use std::task::{Context, Poll};
 use std::time::Duration;
 
 use ketcd_base::telemetry::labels::CloseLabel;
+use ketcd_base::types::Moment;
 use tokio::task::{Unconstrained, unconstrained};
 use tokio::time::{Sleep, sleep};
 
@@ -27,30 +28,30 @@ const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Interval of checks whether other connections need the memory of a slow client.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Wakes its task at a time of [`ketcd_base::types::Clock::elapsed`], or a little later.
+/// Wakes its task at a time of [`ketcd_base::types::Clock::moment`], or a little later.
 #[derive(Default)]
 pub(super) struct Timer {
     /// The timer is exempt from tokio's cooperative budget. Otherwise a busy poll would not register it, and
     /// it would never fire.
     timer: Option<Pin<Box<Unconstrained<Sleep>>>>,
     /// When it fires; `None` if not set, or if it has fired.
-    at: Option<Duration>,
+    at: Option<Moment>,
 }
 
 impl Timer {
     /// Whether it has fired: check the deadlines, then call [`Timer::set`] again.
-    pub(super) fn has_fired(&mut self, now: Duration) -> bool {
+    pub(super) fn has_fired(&mut self, now: Moment) -> bool {
         self.at.take_if(|at| *at <= now).is_some()
     }
 
     /// Makes it fire at `at` at the latest.
-    pub(super) fn set(&mut self, cx: &mut Context<'_>, now: Duration, at: Duration) {
+    pub(super) fn set(&mut self, cx: &mut Context<'_>, now: Moment, at: Moment) {
         let at = at.min(now + SLEEP_MAX);
         if self.at.is_some_and(|set| set <= at) {
             return;
         }
         self.at = Some(at);
-        let pause = unconstrained(sleep(at.saturating_sub(now) + LATE));
+        let pause = unconstrained(sleep(at - now + LATE));
         let timer = match &mut self.timer {
             Some(timer) => {
                 timer.set(pause);
@@ -72,7 +73,7 @@ impl ConnectionTask {
         if let Phase::Draining { ending, deadline } | Phase::Lingering { ending, deadline } = &self.phase {
             return (*deadline <= now).then(|| ending.clone());
         }
-        let has_passed = |deadline: Option<Duration>| deadline.is_some_and(|deadline| deadline <= now);
+        let has_passed = |deadline: Option<Moment>| deadline.is_some_and(|deadline| deadline <= now);
         if has_passed(self.frame_deadline()) {
             let what = "a request did not arrive completely in time".to_owned();
             return Some(CloseEvent::logged(CloseLabel::Stalled, what, "check the network to that client"));
@@ -95,45 +96,45 @@ impl ConnectionTask {
     }
 
     /// After a failure, the connection is closed with the response.
-    fn login_deadline(&self) -> Option<Duration> {
+    fn login_deadline(&self) -> Option<Moment> {
         let login = &self.connection.login;
         (!login.is_authenticated() && !login.has_failed()).then_some(self.login_deadline)
     }
 
-    fn idle_deadline(&self) -> Duration {
-        self.last_traffic.saturating_add(self.shared.options.idle_timeout)
+    fn idle_deadline(&self) -> Moment {
+        self.last_traffic + self.shared.options.idle_timeout
     }
 
     /// Deadline for the rest of the current frame: earlier if others wait for its memory.
-    fn frame_deadline(&self) -> Option<Duration> {
+    fn frame_deadline(&self) -> Option<Moment> {
         let NextRequest::Arriving(Incoming { length, since, memory, .. }) = &self.next else { return None };
         let is_short = memory.as_ref().is_some_and(FrameMemory::is_short);
-        Some(since.saturating_add(self.shared.options.frame_time(*length, is_short)))
+        Some(*since + self.shared.options.frame_time(*length, is_short))
     }
 
     /// Deadline for the client to read some of its responses. It is earlier if they are in a part of the
     /// memory that is overdrawn.
-    fn unread_deadline(&self) -> Option<Duration> {
+    fn unread_deadline(&self) -> Option<Moment> {
         let since = self.unread_since?;
         let is_short = self.pipeline.unsent().is_in_overdrawn_part();
-        Some(since.saturating_add(self.shared.options.unread_time(is_short)))
+        Some(since + self.shared.options.unread_time(is_short))
     }
 
     /// Deadline for the client to read a response whose memory other clients need. The response then gets as
     /// much time as a frame of its size.
-    fn slow_reader_deadline(&self) -> Option<Duration> {
+    fn slow_reader_deadline(&self) -> Option<Moment> {
         let Backlog { since, bytes } = self.pipeline.unsent().oldest_that_delays_others()?;
         let is_short = self.shared.service.memory().is_short();
-        is_short.then(|| since.saturating_add(self.shared.options.frame_time(bytes, true)))
+        is_short.then(|| since + self.shared.options.frame_time(bytes, true))
     }
 
-    pub(super) fn next_deadline(&self) -> Duration {
+    pub(super) fn next_deadline(&self) -> Moment {
         match &self.phase {
             Phase::Draining { deadline, .. } | Phase::Lingering { deadline, .. } => *deadline,
             Phase::Open => {
                 let idle = match self.idle_deadline() {
                     // No traffic, but a request waits for its response: check again after another timeout.
-                    passed if passed <= self.now => self.now.saturating_add(self.shared.options.idle_timeout),
+                    passed if passed <= self.now => self.now + self.shared.options.idle_timeout,
                     deadline => deadline,
                 };
                 let others = [
@@ -143,12 +144,12 @@ impl ConnectionTask {
                     self.login_deadline(),
                 ];
                 let muted_until = Some(self.muted_until).filter(|until| *until > self.now);
-                let first = others.into_iter().flatten().chain(muted_until).fold(idle, Duration::min);
+                let first = others.into_iter().flatten().chain(muted_until).fold(idle, Moment::min);
                 // Memory may become scarce in the meantime.
                 let may_be_short = matches!(self.next, NextRequest::Arriving(_))
                     || self.unread_since.is_some()
                     || self.pipeline.unsent().reservations() > 0;
-                if may_be_short { first.min(self.now.saturating_add(CHECK_INTERVAL)) } else { first }
+                if may_be_short { first.min(self.now + CHECK_INTERVAL) } else { first }
             }
         }
     }

@@ -20,6 +20,7 @@ use std::time::Duration;
 
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_base::telemetry::metrics::{self, Flow};
+use ketcd_base::types::Moment;
 use ketcd_broker::requests::reservation::{NoRoom, Reservation, ResponseSize};
 use ketcd_handlers::{CloseReason, Connection, Response};
 use ketcd_security::stream::Stream;
@@ -55,9 +56,9 @@ enum Phase {
     /// Requests are accepted.
     Open,
     /// No more requests are accepted. Pending responses are sent until the deadline.
-    Draining { ending: CloseEvent, deadline: Duration },
+    Draining { ending: CloseEvent, deadline: Moment },
     /// Our side is closed. The client must close its side before the deadline.
-    Lingering { ending: CloseEvent, deadline: Duration },
+    Lingering { ending: CloseEvent, deadline: Moment },
 }
 
 /// What remains of the budget of one poll.
@@ -87,7 +88,7 @@ fn resize(shared: &ServerState, connection: &Connection) -> impl Resize {
             is_for_broker: connection.is_of_broker.load(Ordering::Relaxed),
         };
         match reservation.keep_for_response(shared.service.memory(), size) {
-            Ok(()) => Ok(shared.options.clock.elapsed()),
+            Ok(()) => Ok(shared.options.clock.moment()),
             Err(NoRoom { unsent_bytes }) => Err(CloseReason::ResponsesUnread { bytes, unsent_bytes }),
         }
     }
@@ -101,7 +102,7 @@ pub(super) struct ConnectionTask {
     needs_flush: bool,
     connection: Arc<Connection>,
     /// The time by which the client must have authenticated.
-    login_deadline: Duration,
+    login_deadline: Moment,
     phase: Phase,
     reader: FrameReader,
     pipeline: Pipeline,
@@ -110,13 +111,13 @@ pub(super) struct ConnectionTask {
     frames_bytes: usize,
     next: NextRequest,
     /// The connection is not read before this time.
-    muted_until: Duration,
+    muted_until: Moment,
     /// Since when the client has read nothing of a pending response.
-    unread_since: Option<Duration>,
+    unread_since: Option<Moment>,
     is_first_frame: bool,
     sent_anything: bool,
-    now: Duration,
-    last_traffic: Duration,
+    now: Moment,
+    last_traffic: Moment,
     alarm: Timer,
     placement: Placement,
     stop: Pin<Box<WaitForCancellationFutureOwned>>,
@@ -130,7 +131,7 @@ impl ConnectionTask {
         address: FromAddress,
         placement: Placement,
     ) -> Self {
-        let now = shared.options.clock.elapsed();
+        let now = shared.options.clock.moment();
         Self {
             stop: Box::pin(placement.own().stop.clone().cancelled_owned()),
             placement,
@@ -145,7 +146,7 @@ impl ConnectionTask {
             address,
             frames_bytes: 0,
             next: NextRequest::Unknown,
-            muted_until: Duration::ZERO,
+            muted_until: Moment::BOOT,
             unread_since: None,
             is_first_frame: true,
             sent_anything: false,
@@ -156,7 +157,7 @@ impl ConnectionTask {
     }
 
     fn poll_once(&mut self, cx: &mut Context<'_>) -> Poll<CloseEvent> {
-        self.now = self.shared.options.clock.elapsed();
+        self.now = self.shared.options.clock.moment();
         if self.shared.is_stopping() {
             self.drain(CloseEvent::quiet(CloseLabel::Shutdown), self.shared.grace());
         }
@@ -174,7 +175,7 @@ impl ConnectionTask {
         let mut budget = PollBudget::FULL;
         let result = self.poll_work(cx, &mut budget);
         if result.is_pending() {
-            self.placement.note_poll(&budget, begun, self.shared.options.clock.elapsed());
+            self.placement.note_poll(&budget, begun, self.shared.options.clock.moment());
             self.reader.release_unused_memory();
             self.alarm.set(cx, self.now, self.next_deadline());
         }
@@ -231,7 +232,7 @@ impl ConnectionTask {
                 Poll::Ready(Ok(bytes)) => {
                     budget.received_bytes = budget.received_bytes.saturating_sub(bytes);
                     metrics::count(Flow::ReceivedBytes, bytes as u64);
-                    self.now = self.shared.options.clock.elapsed();
+                    self.now = self.shared.options.clock.moment();
                     self.last_traffic = self.now;
                 }
                 Poll::Ready(Err(_)) => return Poll::Ready(CloseEvent::quiet(CloseLabel::Network)),
@@ -245,7 +246,7 @@ impl ConnectionTask {
         }
 
         let before = budget.sent_bytes;
-        let now = self.shared.options.clock.elapsed();
+        let now = self.shared.options.clock.moment();
         let mut written = self.pipeline.poll_write(cx, &mut self.stream, now, &mut budget.sent_bytes)?;
         self.needs_flush |= budget.sent_bytes < before;
         if written == Written::All && self.needs_flush {

@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use ketcd_base::debug;
 use ketcd_base::telemetry::labels::CloseLabel;
-use ketcd_base::types::task;
+use ketcd_base::types::{Moment, task};
 use ketcd_security::stream;
 
 use super::deadlines::Timer;
@@ -29,25 +29,25 @@ pub(crate) struct Placement {
     /// Whether it has produced or fetched. Other connections gain nothing from the shared runtime, and their
     /// requests may take long.
     pub(super) carries_records: bool,
-    busy_until: Duration,
+    busy_until: Moment,
 }
 
 impl Placement {
     pub(crate) const fn new(runtimes: Arc<DataRuntimes>, own: Arc<DataRuntime>) -> Self {
-        Self { runtimes, own, carries_records: false, busy_until: Duration::ZERO }
+        Self { runtimes, own, carries_records: false, busy_until: Moment::BOOT }
     }
 
     pub(super) fn own(&self) -> &Arc<DataRuntime> {
         &self.own
     }
 
-    pub(super) fn note_poll(&mut self, budget: &PollBudget, begun: Duration, now: Duration) {
-        if budget.used_bytes() >= BUSY_BYTES || now.saturating_sub(begun) >= BUSY_TIME {
+    pub(super) fn note_poll(&mut self, budget: &PollBudget, begun: Moment, now: Moment) {
+        if budget.used_bytes() >= BUSY_BYTES || now - begun >= BUSY_TIME {
             self.busy_until = now + BUSY_FOR;
         }
     }
 
-    fn wanted(&self, now: Duration) -> &Arc<DataRuntime> {
+    fn wanted(&self, now: Moment) -> &Arc<DataRuntime> {
         if self.carries_records && now >= self.busy_until {
             self.runtimes.shared().unwrap_or(&self.own)
         } else {

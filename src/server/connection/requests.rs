@@ -3,10 +3,10 @@
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
 use std::task::{Context, Poll, ready};
-use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd_base::telemetry::labels::CloseLabel;
+use ketcd_base::types::Moment;
 use ketcd_broker::requests::reservation::Reservation;
 use ketcd_handlers::{Concurrency, Reply};
 use ketcd_security::stream;
@@ -51,7 +51,7 @@ pub(super) enum NextRequest {
 pub(super) struct Incoming {
     pub(super) length: usize,
     /// When it started, or when reading resumed after a pause of this broker.
-    pub(super) since: Duration,
+    pub(super) since: Moment,
     /// This broker has paused reading, so the client cannot be late.
     pub(super) is_paused: bool,
     /// `None` until it exceeds the connection's own bytes.
@@ -86,7 +86,7 @@ impl ConnectionTask {
     pub(super) fn is_muted(&mut self) -> bool {
         let pause = self.pipeline.take_pause();
         if !pause.is_zero() {
-            self.muted_until = self.muted_until.max(self.now.saturating_add(pause));
+            self.muted_until = self.muted_until.max(self.now + pause);
         }
         self.muted_until > self.now
     }

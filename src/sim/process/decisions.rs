@@ -1,5 +1,6 @@
 //! What a process decides from its image, and how it handles the outcomes of its changes.
 
+use ketcd_base::types::Moment;
 use ketcd_replication::{members, restored};
 
 use super::*;
@@ -138,7 +139,7 @@ impl Process {
                 let corrected =
                     self.corrected.as_ref().map(|corrected| corrected.role_state(topic.id, partition, state));
                 let state = corrected.as_ref().unwrap_or(state);
-                let applied = Applied { state, image: &image, me, rules, now: duration(now) };
+                let applied = Applied { state, image: &image, me, rules, now: Moment::from_millis(now) };
                 replica.apply(&applied, context);
             }
         }
@@ -317,7 +318,7 @@ impl Process {
         let state = Arc::new(state);
         let rules = context.topic.rules();
         let Some(replica) = self.replicas.get_mut(&change.partition) else { return };
-        let now = duration(context.now);
+        let now = Moment::from_millis(context.now);
         let applied = Applied { state: &state, image: &image, me, rules, now };
         replica.apply(&applied, context);
     }

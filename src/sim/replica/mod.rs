@@ -5,10 +5,9 @@ mod clients;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
-use std::time::Duration;
 
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{BrokerId, LeaderEpoch, Offset, PartitionEpoch};
+use ketcd_base::types::{BrokerId, LeaderEpoch, Moment, Offset, PartitionEpoch};
 use ketcd_log::Extent;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use ketcd_metadata::txn::partitions::PartitionChange;
@@ -26,7 +25,7 @@ use super::log::Log;
 use super::message::{ApiError, Body, ClientKind, ClientRequest, ClientResponse, Fetch, FetchResponse};
 use super::process::{Context, Observation};
 use super::storage::{Batch, Write};
-use super::{at, duration, topic_id};
+use super::{at, topic_id};
 
 /// Records in one answer, at most.
 const FETCH_MAX: usize = 4;
@@ -116,7 +115,7 @@ pub struct Applied<'a> {
     pub image: &'a ClusterImage,
     pub me: ReplicaEntry,
     pub rules: Rules,
-    pub now: Duration,
+    pub now: Moment,
 }
 
 impl Replica {
@@ -371,7 +370,7 @@ impl Replica {
     fn move_high_watermark(&mut self, context: &mut Context<'_>) {
         let Role::Leader(leading) = &mut self.role else { return };
         let before = self.high_watermark;
-        self.high_watermark = leading.core.advance(duration(context.now));
+        self.high_watermark = leading.core.advance(Moment::from_millis(context.now));
         if self.high_watermark > before {
             let from = usize::try_from(before.get()).unwrap();
             let to = usize::try_from(self.high_watermark.get()).unwrap();
@@ -459,7 +458,7 @@ impl Replica {
         if fetch.position.offset > end {
             return respond(context, &fetch, Body::OutOfRange { start: Offset::ZERO, end });
         }
-        match leading.core.fetched(fetch.from, fetch.position.offset, duration(context.now)) {
+        match leading.core.fetched(fetch.from, fetch.position.offset, Moment::from_millis(context.now)) {
             Ok(_) => {}
             // rule L9
             Err(_) => return respond(context, &fetch, Body::Error),
@@ -638,8 +637,8 @@ impl Replica {
         if leading.not_before > now {
             return None;
         }
-        leading.core.observe_links(links, self.history, image, duration(now));
-        let change = leading.core.propose(image.at(topic_id(), partition), duration(now))?;
+        leading.core.observe_links(links, self.history, image, Moment::from_millis(now));
+        let change = leading.core.propose(image.at(topic_id(), partition), Moment::from_millis(now))?;
         leading.core.sent(&change);
         leading.not_before = now + 20;
         // A proposed member counts at once (rule L4).

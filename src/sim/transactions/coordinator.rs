@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use ketcd_base::types::LeaderEpoch;
+use ketcd_base::types::{LeaderEpoch, Moment};
 use ketcd_coordinator::group::shard::GroupShard;
 use ketcd_coordinator::runtime::testing::memory::MemoryLog;
 use ketcd_coordinator::runtime::testing::standalone::StandaloneShard;
@@ -42,7 +42,7 @@ pub struct CoordinatorPartition<S: SimulatedShard> {
 
 pub fn time(now: u64) -> Now {
     let now = i64::try_from(now).unwrap();
-    Now { wall_ms: 1_000_000 + now, elapsed_ms: now, uncertainty_ms: 0 }
+    Now { wall_ms: 1_000_000 + now, moment: Moment::BOOT.plus_ms(now), uncertainty_ms: 0 }
 }
 
 fn input<S: SimulatedShard>(now: u64) -> Input<'static, S> {
@@ -99,7 +99,7 @@ impl<S: SimulatedShard> CoordinatorPartition<S> {
     }
 
     pub fn deadline(&self) -> Option<u64> {
-        u64::try_from(self.leader.as_ref()?.next_deadline()?).ok()
+        u64::try_from(self.leader.as_ref()?.next_deadline()?.ms_since_boot()).ok()
     }
 
     /// The replicas have everything that was appended so far.

@@ -109,7 +109,7 @@ fn run(seed: u64, bug: Option<Mutation>, prints: bool) -> (Result<(), String>, C
 /// Checks that `seeds` keep every invariant, and that they exercise every kind of event.
 fn assert_invariants(seeds: Range<u64>) {
     let clock = Clock::system();
-    let begun = clock.elapsed();
+    let begun = clock.moment();
     let from = seeds.start;
     let count = seeds.end - seeds.start;
     let bug = seeded_bug();
@@ -117,7 +117,7 @@ fn assert_invariants(seeds: Range<u64>) {
     if let Some((seed, why)) = failed {
         panic!("seed {seed}: {why}\n  see it: {}", replay("sim-transactions", seed, bug));
     }
-    let seconds = clock.elapsed().saturating_sub(begun).as_secs_f64();
+    let seconds = (clock.moment() - begun).as_secs_f64();
     println!("{count} seeds in {seconds:.1} s: {did:?}");
     let too_few =
         format!("too few events: {did:?}\n  see it: make sim-transactions FROM={from} SEEDS={count}");

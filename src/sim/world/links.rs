@@ -3,7 +3,7 @@
 
 use std::sync::Arc;
 
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{BrokerId, Moment};
 use ketcd_client::inter_broker::{Leaders, PartitionLeader};
 use ketcd_client::reports::LinkReport;
 use ketcd_replication::deposed::{
@@ -55,7 +55,7 @@ impl World {
             reports: &reports,
             session_ttl: duration(TTL),
         };
-        if process.outage.observe(round, duration(now)) == SessionStep::Resign {
+        if process.outage.observe(round, Moment::from_millis(now)) == SessionStep::Resign {
             process.session = Session::Away { next_at: now };
             self.etcd.end_lease(lease);
             self.etcd_has_written(None);
@@ -91,12 +91,12 @@ impl World {
         if let Some(reported) = reported {
             process.silent_since.remove(&to);
             if !is_paused {
-                link.responded(reported, duration(now));
+                link.responded(reported, Moment::from_millis(now));
             }
         } else {
             let since = *process.silent_since.entry(to).or_insert(now);
-            if duration(now - since) >= link.silence_limit(duration(now)) {
-                link.failed(duration(now));
+            if duration(now - since) >= link.silence_limit(Moment::from_millis(now)) {
+                link.failed(Moment::from_millis(now));
             }
         }
     }

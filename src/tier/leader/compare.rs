@@ -117,7 +117,7 @@ impl TierLeader {
         let leader = Arc::clone(self);
         let repeat = async move {
             while !leader.has_resigned() {
-                let began = leader.storage.clock.elapsed();
+                let began = leader.storage.clock.moment();
                 let response = ask(Arc::clone(&leader));
                 match response.await {
                     Ok(response) => return Some(response),

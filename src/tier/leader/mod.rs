@@ -16,7 +16,7 @@ use std::task::Poll;
 use std::time::Duration;
 
 use arc_swap::ArcSwapOption;
-use ketcd_base::types::{BrokerEpoch, Millis, Offset, task};
+use ketcd_base::types::{BrokerEpoch, Millis, Moment, Offset, task};
 use ketcd_log::{Log, ReadError, RemovalReason};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -82,13 +82,13 @@ pub struct TierLeader {
     starting: CancellationToken,
     resigned: CancellationToken,
     broker_epoch: BrokerEpoch,
-    elected_at: Duration,
+    elected_at: Moment,
     /// `None` if the log was not recovered yet.
     end_at_election: Option<Offset>,
 }
 
 /// The status that operators are shown. Its times are readings of
-/// [`Clock::elapsed`](ketcd_base::types::Clock::elapsed).
+/// [`Clock::moment`](ketcd_base::types::Clock::elapsed).
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// Why the claim or the last round has failed.
@@ -109,7 +109,7 @@ pub struct Status {
 #[derive(Debug, Clone, Copy)]
 pub struct Backlog {
     end: Offset,
-    pub since: Duration,
+    pub since: Moment,
 }
 
 #[derive(Debug, Clone)]
@@ -124,13 +124,13 @@ pub struct TierFailure {
     /// The last one.
     pub error: TierError,
     /// When the first of the failed attempts began.
-    pub since: Duration,
+    pub since: Moment,
 }
 
 impl TierFailure {
     /// Updates what is `known` after an attempt that `began` at that time, and has ended with or without an
     /// `error`.
-    pub fn note(known: &mut Option<Self>, error: Option<TierError>, began: Duration) {
+    pub fn note(known: &mut Option<Self>, error: Option<TierError>, began: Moment) {
         let since = known.as_ref().map_or(began, |failure| failure.since);
         *known = error.map(|error| Self { error, since });
     }
@@ -161,7 +161,7 @@ impl TierLeader {
             starting: CancellationToken::new(),
             resigned: CancellationToken::new(),
             broker_epoch: term.broker_epoch,
-            elected_at: storage.clock.elapsed(),
+            elected_at: storage.clock.moment(),
             end_at_election: log.is_recovered().then(|| log.log_end_offset()),
             storage,
             prefix,
@@ -178,7 +178,7 @@ impl TierLeader {
     }
 
     pub fn age(&self) -> Duration {
-        self.storage.clock.elapsed().saturating_sub(self.elected_at)
+        self.storage.clock.moment() - self.elected_at
     }
 
     /// Lets the rounds begin: the log is the leader's now.

@@ -55,7 +55,7 @@ impl TierLeader {
 
         if next == offsets.end {
             self.storage.blocks.finish(&key);
-            self.ahead.lock().finish(offsets, self.storage.clock.elapsed());
+            self.ahead.lock().finish(offsets, self.storage.clock.moment());
         }
         Poll::Ready(Ok((read, aborted)))
     }
@@ -155,7 +155,7 @@ impl TierLeader {
     ) -> TierError {
         let known = &mut self.status.lock().failed_read;
         if known.as_ref().is_none_or(|first| offset <= first.offset) {
-            let since = known.as_ref().map_or(self.storage.clock.elapsed(), |first| first.failure.since);
+            let since = known.as_ref().map_or(self.storage.clock.moment(), |first| first.failure.since);
             *known = Some(FailedRead {
                 offset,
                 remote_segment: *remote_segment,

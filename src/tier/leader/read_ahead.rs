@@ -5,7 +5,7 @@ use std::collections::VecDeque;
 use std::ops::Range;
 use std::time::Duration;
 
-use ketcd_base::types::Offset;
+use ketcd_base::types::{Moment, Offset};
 
 const BLOCKS_MAX: usize = 8;
 /// No block is downloaded that its reader would reach later than this.
@@ -25,16 +25,16 @@ pub(super) struct ReadAhead {
 struct Reader {
     /// The end of the last block that it has finished.
     offset: Offset,
-    finished_at: Duration,
+    finished_at: Moment,
     blocks: usize,
 }
 
 impl ReadAhead {
     /// Notes that a reader has reached the end of the block with these `offsets`.
-    pub fn finish(&mut self, offsets: Range<Offset>, now: Duration) {
+    pub fn finish(&mut self, offsets: Range<Offset>, now: Moment) {
         let known = self.readers.iter().position(|reader| reader.offset == offsets.start);
         let blocks = known.and_then(|index| self.readers.remove(index)).map_or(1, |reader| {
-            let took_ms = now.saturating_sub(reader.finished_at).as_millis().max(1);
+            let took_ms = (now - reader.finished_at).as_millis().max(1);
             let within_reach = usize::try_from(HORIZON.as_millis() / took_ms).unwrap_or(BLOCKS_MAX);
             within_reach.min(reader.blocks.max(1) * GROWTH).min(BLOCKS_MAX)
         });
@@ -57,7 +57,7 @@ mod tests {
         let mut ahead = ReadAhead::default();
         [0, 1, 2, 3].map(|block| {
             let start = Offset::ZERO.advance(block);
-            ahead.finish(start..start.advance(1), time_per_block * block);
+            ahead.finish(start..start.advance(1), Moment::after_boot(time_per_block * block));
             ahead.blocks_after(start.advance(1))
         })
     }

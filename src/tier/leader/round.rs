@@ -6,7 +6,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::debug;
-use ketcd_base::types::Offset;
+use ketcd_base::types::{Moment, Offset};
 use ketcd_config::TopicConfig;
 use ketcd_log::{ReadError, RemovalReason};
 
@@ -69,7 +69,7 @@ impl Rounds<'_> {
     async fn run(mut self) {
         let leader = self.leader;
         while !leader.has_resigned() {
-            let began = leader.storage.clock.elapsed();
+            let began = leader.storage.clock.moment();
             // On the heap, because an idle partition should not hold the memory of an upload.
             let outcome = Box::pin(self.next()).await;
             let pause = leader.note_outcome(outcome, began);
@@ -204,11 +204,11 @@ impl Rounds<'_> {
 
         let Some(mut offsets) = self.next_remote_segment().await? else { return Ok(Next::AfterInterval) };
         store.check().await?;
-        let until = leader.storage.clock.elapsed() + COMMIT_AFTER;
+        let until = leader.storage.clock.moment() + COMMIT_AFTER;
         loop {
             self.upload(offsets).await?;
             match self.next_remote_segment().await? {
-                Some(next) if self.interrupted.is_none() && leader.storage.clock.elapsed() < until => {
+                Some(next) if self.interrupted.is_none() && leader.storage.clock.moment() < until => {
                     offsets = next
                 }
                 Some(_) => return Ok(Next::Now),
@@ -343,7 +343,7 @@ impl Rounds<'_> {
         let sealed = self.local.uncopied.iter().rfind(|segment| segment.is_sealed);
         let earlier = status.backlog.filter(|backlog| backlog.end > uncopied_from);
         status.backlog = sealed.map(|sealed| {
-            earlier.unwrap_or(super::Backlog { end: sealed.end, since: self.leader.storage.clock.elapsed() })
+            earlier.unwrap_or(super::Backlog { end: sealed.end, since: self.leader.storage.clock.moment() })
         });
     }
 }
@@ -382,7 +382,7 @@ impl TierLeader {
     }
 
     /// Keeps the outcome of a round for health. Returns the pause before the next one.
-    fn note_outcome(&self, outcome: TierResult<Next>, began: Duration) -> Duration {
+    fn note_outcome(&self, outcome: TierResult<Next>, began: Moment) -> Duration {
         let interval = self.storage.store.config().task_interval;
         let mut status = self.status.lock();
         TierFailure::note(&mut status.failure, outcome.as_ref().err().cloned(), began);
@@ -393,6 +393,6 @@ impl TierLeader {
         debug!(partition = %self.log.partition(), %error, "a round of tiering has failed");
         self.admit_after(error);
         self.changed.notify_waiters();
-        began.saturating_sub(*since).min(interval).clamp(RETRY_MIN, RETRY_MAX)
+        (began - *since).min(interval).clamp(RETRY_MIN, RETRY_MAX)
     }
 }

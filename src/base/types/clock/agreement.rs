@@ -5,7 +5,7 @@
 
 use std::time::Duration;
 
-use super::{LastRun, Millis};
+use super::{LastRun, Millis, Moment};
 
 /// Clocks that differ by no more than this are equal.
 const TOLERANCE_MS: Millis = 10_000;
@@ -32,14 +32,14 @@ pub(super) struct Agreement {
     origin: Origin,
     /// A broker without a last run lets nothing expire until then, unless it reads a second clock, or none
     /// can come.
-    unconfirmed_until: Option<Duration>,
+    unconfirmed_until: Option<Moment>,
     /// The last time that two clocks have shown together, or the time of the last run. It decides between two
     /// clocks that differ.
     last_shared: Option<Millis>,
     /// What this broker's clock showed at the last comparison.
     own: Millis,
     /// Until then, the readings of the other clocks may be older than the last jump of this broker's clock.
-    readings_outdated_until: Duration,
+    readings_outdated_until: Moment,
     is_only_broker: bool,
     /// Its own clock alone confirms a pause between two runs.
     pub trusts_own_clock: bool,
@@ -59,7 +59,7 @@ enum Origin {
 
 #[derive(Debug, Clone, Copy)]
 struct Jump {
-    since: Duration,
+    since: Moment,
     /// Of all medians since then, the nearest to the accepted time.
     to: Millis,
 }
@@ -69,17 +69,17 @@ pub const fn are_equal(one: Millis, other: Millis) -> bool {
 }
 
 impl Agreement {
-    pub const fn new(own: Millis, now: Duration) -> Self {
+    pub fn new(own: Millis, now: Moment) -> Self {
         Self {
             accepted: own,
             earlier_median: own,
             later_median: own,
             jump: None,
             origin: Origin::OwnClock,
-            unconfirmed_until: Some(now.saturating_add(JUMP_COUNTS_AFTER)),
+            unconfirmed_until: Some(now + JUMP_COUNTS_AFTER),
             last_shared: None,
             own,
-            readings_outdated_until: Duration::ZERO,
+            readings_outdated_until: Moment::BOOT,
             is_only_broker: false,
             trusts_own_clock: false,
         }
@@ -99,7 +99,7 @@ impl Agreement {
 
     /// Notes what this broker's own clock shows at `now`, so that [`Agreement::log_append_time`] knows when
     /// that clock has jumped.
-    pub fn observe_own(&mut self, own: Millis, now: Duration) {
+    pub fn observe_own(&mut self, own: Millis, now: Moment) {
         if !are_equal(own, self.own) {
             self.readings_outdated_until = now + SECOND_CLOCK_WITHIN;
         }
@@ -108,7 +108,7 @@ impl Agreement {
 
     /// Applies the clocks of all brokers that are known at `now`. `is_only_broker`: the cluster has no other
     /// clock.
-    pub fn observe(&mut self, mut clocks: Vec<Millis>, is_only_broker: bool, now: Duration) {
+    pub fn observe(&mut self, mut clocks: Vec<Millis>, is_only_broker: bool, now: Moment) {
         clocks.sort_unstable();
         let Some(median) = clocks.get(clocks.len().saturating_sub(1) / 2).copied() else { return };
         self.earlier_median = median;
@@ -153,7 +153,7 @@ impl Agreement {
 
     /// A further jump in the same direction does not begin the wait again, so expiry goes on with a clock
     /// that keeps jumping.
-    fn jump_to(&self, median: Millis, now: Duration) -> Jump {
+    fn jump_to(&self, median: Millis, now: Moment) -> Jump {
         match self.jump {
             Some(jump) if jump.to.min(median) > self.accepted => Jump { to: jump.to.min(median), ..jump },
             Some(jump) if jump.to.max(median) < self.accepted => Jump { to: jump.to.max(median), ..jump },
@@ -162,12 +162,12 @@ impl Agreement {
     }
 
     /// How long it takes from `now` until a jump counts, if there is one.
-    pub fn jump_counts_in(&self, now: Duration) -> Option<Duration> {
+    pub fn jump_counts_in(&self, now: Moment) -> Option<Duration> {
         let since = self.jump?.since;
         if matches!(self.origin, Origin::LastRun { .. }) && now < since + SECOND_CLOCK_WITHIN {
             return None;
         }
-        Some((since + JUMP_COUNTS_AFTER).saturating_sub(now))
+        Some((since + JUMP_COUNTS_AFTER) - now)
     }
 
     pub fn earliest(&self) -> Millis {
@@ -183,7 +183,7 @@ impl Agreement {
     /// A timestamp that is far ahead blocks the retention of its segment and of all later ones, so the agreed
     /// time counts. The exception is a laptop that has just woken: its clock has jumped and is right, and the
     /// comparison of the clocks takes some seconds to show that.
-    pub fn log_append_time(&self, own: Millis, now: Duration) -> Millis {
+    pub fn log_append_time(&self, own: Millis, now: Moment) -> Millis {
         let agreed = self.most_likely();
         let has_just_jumped = !are_equal(own, self.own) || now < self.readings_outdated_until;
         let longest_sleep = if self.is_only_broker { Millis::MAX } else { CONFIRMED_PAUSE_MAX_MS };
@@ -212,12 +212,12 @@ mod tests {
 
     /// The earliest and the latest time in days, after these clocks at these minutes.
     fn days_after(steps: &[(u64, &[Millis])]) -> [Millis; 2] {
-        let mut agreement = Agreement::new(0, Duration::ZERO);
+        let mut agreement = Agreement::new(0, Moment::BOOT);
         for (minute, days) in steps {
             agreement.observe(
                 days.iter().map(|days| days * DAY).collect(),
                 days.len() == 1,
-                Duration::from_secs(minute * 60),
+                Moment::from_secs(minute * 60),
             );
         }
         [agreement.earliest() / DAY, agreement.latest() / DAY]
@@ -240,15 +240,15 @@ mod tests {
     #[test]
     fn new_broker_lets_nothing_expire_before_it_has_a_second_clock_or_has_waited() {
         let earliest = |clocks, is_only_broker, now| {
-            let mut agreement = Agreement::new(DAY, Duration::ZERO);
+            let mut agreement = Agreement::new(DAY, Moment::BOOT);
             agreement.observe(vec![DAY; clocks], is_only_broker, now);
             agreement.earliest()
         };
 
-        assert_eq!(earliest(1, false, Duration::ZERO), 0);
-        assert_eq!(earliest(2, false, Duration::ZERO), DAY);
-        assert_eq!(earliest(1, true, Duration::ZERO), DAY);
-        assert_eq!(earliest(1, false, JUMP_COUNTS_AFTER), DAY);
+        assert_eq!(earliest(1, false, Moment::BOOT), 0);
+        assert_eq!(earliest(2, false, Moment::BOOT), DAY);
+        assert_eq!(earliest(1, true, Moment::BOOT), DAY);
+        assert_eq!(earliest(1, false, Moment::after_boot(JUMP_COUNTS_AFTER)), DAY);
     }
 
     #[test]
@@ -269,9 +269,9 @@ mod tests {
     fn short_pause_counts_at_once_unless_a_second_clock_is_missing() {
         const PAUSE: Millis = 3_000_000;
         let earliest = |clocks: &[Millis], is_only_broker| {
-            let mut agreement = Agreement::new(clocks[0], Duration::ZERO);
+            let mut agreement = Agreement::new(clocks[0], Moment::BOOT);
             agreement.resume(LastRun::default());
-            agreement.observe(clocks.to_vec(), is_only_broker, Duration::ZERO);
+            agreement.observe(clocks.to_vec(), is_only_broker, Moment::BOOT);
             agreement.earliest()
         };
 
@@ -282,11 +282,10 @@ mod tests {
     #[test]
     fn pause_of_three_days_counts_at_once_if_two_clocks_agree_or_the_own_one_is_trusted() {
         let waits = |days: &[Millis], trusts_own_clock| {
-            let mut agreement =
-                Agreement { trusts_own_clock, ..Agreement::new(days[0] * DAY, Duration::ZERO) };
+            let mut agreement = Agreement { trusts_own_clock, ..Agreement::new(days[0] * DAY, Moment::BOOT) };
             agreement.resume(LastRun::default());
-            agreement.observe(days.iter().map(|days| days * DAY).collect(), days.len() == 1, Duration::ZERO);
-            agreement.jump_counts_in(Duration::ZERO)
+            agreement.observe(days.iter().map(|days| days * DAY).collect(), days.len() == 1, Moment::BOOT);
+            agreement.jump_counts_in(Moment::BOOT)
         };
 
         assert_eq!([waits(&[3, 3], false), waits(&[30, 1, 1], false), waits(&[3], true)], [None; 3]);
@@ -300,9 +299,9 @@ mod tests {
     #[test]
     fn jump_of_a_short_run_counts_at_the_next_start_if_it_has_lasted() {
         let next_run = |last, own| {
-            let mut agreement = Agreement { trusts_own_clock: true, ..Agreement::new(own, Duration::ZERO) };
+            let mut agreement = Agreement { trusts_own_clock: true, ..Agreement::new(own, Moment::BOOT) };
             agreement.resume(last);
-            agreement.observe(vec![own], true, Duration::ZERO);
+            agreement.observe(vec![own], true, Moment::BOOT);
             agreement.last_run()
         };
 
@@ -315,9 +314,9 @@ mod tests {
     /// A broker whose clock has agreed with two others. The first of `days` is what its own clock shows from
     /// the first minute on.
     fn after_jump(days: &[Millis]) -> Agreement {
-        let minute = Duration::from_secs(60);
-        let mut agreement = Agreement::new(0, Duration::ZERO);
-        agreement.observe(vec![0; 3], false, Duration::ZERO);
+        let minute = Moment::from_secs(60);
+        let mut agreement = Agreement::new(0, Moment::BOOT);
+        agreement.observe(vec![0; 3], false, Moment::BOOT);
         agreement.observe_own(days[0] * DAY, minute);
         agreement.observe(days.iter().map(|days| days * DAY).collect(), false, minute);
         agreement
@@ -327,7 +326,7 @@ mod tests {
     fn log_append_time_never_follows_one_clock_that_is_a_year_off() {
         for days in [&[365, 0, 0][..], &[-365, 0, 0], &[365, 0], &[0, 365], &[-365, 0], &[0, -365]] {
             for second in [60, 600] {
-                let stamped = after_jump(days).log_append_time(days[0] * DAY, Duration::from_secs(second));
+                let stamped = after_jump(days).log_append_time(days[0] * DAY, Moment::from_secs(second));
                 assert_eq!(stamped, 0, "{days:?} at second {second}");
             }
         }
@@ -335,7 +334,7 @@ mod tests {
 
     #[test]
     fn log_append_time_follows_a_clock_that_may_have_slept_until_the_others_were_read_again() {
-        let stamped = |days, second| after_jump(days).log_append_time(DAY, Duration::from_secs(second));
+        let stamped = |days, second| after_jump(days).log_append_time(DAY, Moment::from_secs(second));
 
         assert_eq!(stamped(&[0, 0, 0], 61), DAY, "before the next comparison");
         assert_eq!(stamped(&[1, 0, 0], 61), DAY, "the readings may be from before the sleep");
@@ -345,10 +344,10 @@ mod tests {
 
     #[test]
     fn log_append_time_of_an_only_broker_follows_its_clock_after_a_sleep_of_any_length() {
-        let mut agreement = Agreement::new(0, Duration::ZERO);
-        agreement.observe(vec![0], true, Duration::ZERO);
+        let mut agreement = Agreement::new(0, Moment::BOOT);
+        agreement.observe(vec![0], true, Moment::BOOT);
 
-        assert_eq!(agreement.log_append_time(30 * DAY, Duration::from_secs(1)), 30 * DAY);
+        assert_eq!(agreement.log_append_time(30 * DAY, Moment::from_secs(1)), 30 * DAY);
     }
 
     #[test]

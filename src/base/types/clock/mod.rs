@@ -1,12 +1,14 @@
 //! The only module that reads the system clocks.
 //!
-//! Deadlines and waits use [`Clock::elapsed`], which never goes back and includes the time while the machine
-//! sleeps (CLOCK_BOOTTIME): after a suspend, the lease has expired.
+//! Deadlines and ages are measured in [`Moment`]s. That clock never goes back, and includes the time in which
+//! the machine sleeps (CLOCK_BOOTTIME), so a lease has expired after a suspend. Only code that sets a timer
+//! of tokio uses tokio's `Instant`, whose clock stops during that sleep.
 //!
 //! One wall clock is no evidence of an age (rule S15). What can expire is stamped with [`Clock::latest_ms`],
 //! and expires by [`Clock::earliest_ms`]. Both are [`Clock::now_ms`] while the clocks of the brokers agree.
 
 mod agreement;
+mod moment;
 
 use std::sync::Arc;
 use std::sync::atomic::{AtomicI64, Ordering};
@@ -17,6 +19,7 @@ use rustix::time::ClockId;
 
 use self::agreement::Agreement;
 pub use self::agreement::{JUMP_COUNTS_AFTER, are_equal};
+pub use self::moment::{AtomicMoment, Moment};
 
 #[cfg(all(target_os = "linux", not(feature = "portable")))]
 const SINCE_BOOT: ClockId = ClockId::Boottime;
@@ -85,7 +88,7 @@ impl Clock {
     /// The system's clocks, for a broker that calls [`Clock::compare`] every few seconds.
     pub fn of_broker() -> Self {
         let own = Self::system().own_boot_ms();
-        let agreement = Agreement::new(own, Self::system().elapsed());
+        let agreement = Agreement::new(own, Self::system().moment());
         Self(Source::Broker(Arc::new(AgreedTime {
             agreement: Mutex::new(agreement),
             earliest: agreement.earliest().into(),
@@ -126,15 +129,15 @@ impl Clock {
         let own = self.now_ms();
         let Source::Broker(time) = &self.0 else { return own };
 
-        let elapsed_ms = self.elapsed_ms();
-        let own_boot_ms = own.saturating_sub(elapsed_ms);
+        let uptime_ms = self.moment().ms_since_boot();
+        let own_boot_ms = own.saturating_sub(uptime_ms);
         let is_agreed = |boot_ms: &AtomicI64| are_equal(own_boot_ms, boot_ms.load(Ordering::Relaxed));
         // Appends take no lock while the clocks agree.
         if is_agreed(&time.earliest) && is_agreed(&time.latest) {
             return own;
         }
 
-        time.agreement.lock().log_append_time(own_boot_ms, self.elapsed()).saturating_add(elapsed_ms)
+        time.agreement.lock().log_append_time(own_boot_ms, self.moment()).saturating_add(uptime_ms)
     }
 
     /// The time to store for [`Clock::resume`].
@@ -150,13 +153,13 @@ impl Clock {
         let own = self.now_ms();
         let Source::Broker(time) = &self.0 else { return own };
 
-        let agreed = boot_ms(time).saturating_add(self.elapsed_ms());
+        let agreed = boot_ms(time).saturating_add(self.moment().ms_since_boot());
         if are_equal(own, agreed) { own } else { agreed }
     }
 
     /// When this machine booted, by a wall clock that shows `now_ms`.
     pub fn boot_ms(&self, now_ms: Millis) -> Millis {
-        now_ms.saturating_sub(self.elapsed_ms())
+        now_ms.saturating_sub(self.moment().ms_since_boot())
     }
 
     pub fn own_boot_ms(&self) -> Millis {
@@ -169,8 +172,8 @@ impl Clock {
         let own = self.own_boot_ms();
         let clocks = others.into_iter().chain([own]).collect();
         self.change_agreement(|agreement| {
-            agreement.observe_own(own, self.elapsed());
-            agreement.observe(clocks, is_only_broker, self.elapsed());
+            agreement.observe_own(own, self.moment());
+            agreement.observe(clocks, is_only_broker, self.moment());
         });
     }
 
@@ -189,7 +192,7 @@ impl Clock {
     /// How long expiry still waits because the time has jumped.
     pub fn jump_counts_in(&self) -> Option<Duration> {
         let Source::Broker(time) = &self.0 else { return None };
-        time.agreement.lock().jump_counts_in(self.elapsed())
+        time.agreement.lock().jump_counts_in(self.moment())
     }
 
     fn change_agreement(&self, change: impl FnOnce(&mut Agreement)) {
@@ -201,30 +204,19 @@ impl Clock {
         time.latest.store(agreement.latest(), Ordering::Relaxed);
     }
 
-    /// Time since boot, including suspended time. It never goes back.
-    pub fn elapsed(&self) -> Duration {
+    /// The monotonic clock. It never goes back, and includes the time in which the machine sleeps.
+    pub fn moment(&self) -> Moment {
         match &self.0 {
             Source::System | Source::Broker(_) => {
-                let now = rustix::time::clock_gettime(SINCE_BOOT);
-                Duration::new(
-                    u64::try_from(now.tv_sec).unwrap_or_default(),
-                    u32::try_from(now.tv_nsec).unwrap_or_default(),
-                )
+                Moment::after_boot(rustix::time::clock_gettime(SINCE_BOOT).try_into().unwrap_or_default())
             }
-            Source::Manual(now) => {
-                Duration::from_millis(u64::try_from(now.load(Ordering::Relaxed)).unwrap_or_default())
-            }
+            Source::Manual(now) => Moment::BOOT.plus_ms(now.load(Ordering::Relaxed)),
         }
     }
 
     /// The CPU time that the calling thread has used.
     pub fn cpu_time_of_thread() -> Duration {
         rustix::time::clock_gettime(ClockId::ThreadCPUTime).try_into().unwrap_or_default()
-    }
-
-    /// [`Clock::elapsed`] in milliseconds.
-    pub fn elapsed_ms(&self) -> Millis {
-        Millis::try_from(self.elapsed().as_millis()).unwrap_or(Millis::MAX)
     }
 
     /// Advances a manual clock. Has no effect on the system clock.

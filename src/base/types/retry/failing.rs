@@ -3,16 +3,18 @@
 use std::ops::Sub;
 use std::time::Duration;
 
+use crate::types::Moment;
+
 /// Tracks the failures of a repeated operation since its last success. It tells its owner how long they have
 /// lasted, and whether a failure is worth another log line.
 ///
 /// It reads no clock. Its owner passes in readings of a monotonic clock, whose type is `Time`.
 #[derive(Debug)]
-pub struct Failing<Cause, Time = Duration>(Option<Failure<Cause, Time>>);
+pub struct Failing<Cause, Time = Moment>(Option<Failure<Cause, Time>>);
 
 /// The attempts of an operation that have failed in a row.
 #[derive(Debug)]
-pub struct Failure<Cause, Time = Duration> {
+pub struct Failure<Cause, Time = Moment> {
     /// When the first attempt failed.
     pub since: Time,
     /// When the latest attempt failed.
@@ -27,7 +29,7 @@ impl<Cause, Time> Default for Failing<Cause, Time> {
     }
 }
 
-impl<Cause: PartialEq, Time: Copy + Ord + Sub<Output = Duration>> Failing<Cause, Time> {
+impl<Cause: PartialEq, Time: Copy + Sub<Output = Duration>> Failing<Cause, Time> {
     /// Notes that an attempt has failed. Returns whether that is news: the attempt before it has succeeded,
     /// or has failed for another cause.
     pub fn note(&mut self, cause: Cause, now: Time) -> bool {
@@ -54,12 +56,12 @@ impl<Cause: PartialEq, Time: Copy + Ord + Sub<Output = Duration>> Failing<Cause,
 
     /// Returns the time from the first failure until `now`, or zero if the operation does not fail.
     pub fn lasted(&self, now: Time) -> Duration {
-        self.current().map_or(Duration::ZERO, |failure| now.max(failure.since) - failure.since)
+        self.current().map_or(Duration::ZERO, |failure| now - failure.since)
     }
 
     /// Returns the latest cause, if the operation has failed for at least `time`.
     pub fn lasting_cause(&self, time: Duration, now: Time) -> Option<&Cause> {
-        self.cause().filter(|_| self.lasted(now) >= time)
+        if self.lasted(now) >= time { self.cause() } else { None }
     }
 }
 

@@ -16,7 +16,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::words::count;
-use ketcd_base::types::{BrokerId, task};
+use ketcd_base::types::{BrokerId, Moment, task};
 use ketcd_base::{info, warn};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
 use ketcd_config::{Balancing, CORDONED_LOG_DIRS};
@@ -88,11 +88,11 @@ struct BalancerState {
     /// The number of replicas of each broker in the last round.
     counts: BTreeMap<BrokerId, usize>,
     /// When that number has last fallen, if within [`FILES_DELETED`].
-    shrunk_at: BTreeMap<BrokerId, Duration>,
+    shrunk_at: BTreeMap<BrokerId, Moment>,
 }
 
 impl BalancerState {
-    fn note_counts(&mut self, counts: &BTreeMap<BrokerId, usize>, now: Duration) {
+    fn note_counts(&mut self, counts: &BTreeMap<BrokerId, usize>, now: Moment) {
         let shrunk = self.counts.iter().filter(|(id, before)| counts.get(id) < Some(before));
         self.shrunk_at.extend(shrunk.map(|(id, _)| (*id, now)));
         self.shrunk_at.retain(|_, at| now < *at + FILES_DELETED);
@@ -128,10 +128,10 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
     let image = balancer.cx.image();
     let keys = balancer.cx.config.balancing(&balancer.cx.dynamic(&image));
     let mut counts = with_replicas(&balancer.cx, &image);
-    memory.note_counts(&counts, balancer.cx.clock.elapsed());
+    memory.note_counts(&counts, balancer.cx.clock.moment());
 
     let offline = image.broker_meta.keys().chain(counts.keys()).filter(|id| !image.brokers.contains_key(*id));
-    memory.absences.observe(offline.copied(), balancer.cx.clock.elapsed(), keys.replace_after);
+    memory.absences.observe(offline.copied(), balancer.cx.clock.moment(), keys.replace_after);
     let gone = &memory.absences.gone;
     // A broker that was emptied counts as new if it is used again.
     memory.supplied.retain(|id| image.knows(*id) && !is_leaving(&image, *id) && !gone.contains(id));
@@ -152,7 +152,7 @@ async fn round(balancer: &Balancer, memory: &mut BalancerState) -> (Duration, Op
         return (IDLE, None);
     }
 
-    let now = balancer.cx.clock.elapsed();
+    let now = balancer.cx.clock.moment();
     let is_gone = |id: &BrokerId| gone.contains(id) || memory.absences.duration_of(*id, now) >= GONE;
     let gone = counts.keys().copied().filter(is_gone).collect();
     let shrinking = memory.shrunk_at.keys().copied().collect();

@@ -12,7 +12,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{Backoff, LeaderEpoch, TopicId};
+use ketcd_base::types::{Backoff, LeaderEpoch, Moment, TopicId};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
 use ketcd_replication::election::{self, Ballot, ElectionRules};
@@ -45,27 +45,27 @@ pub(super) struct LeaderlessPartitions {
     partitions: BTreeMap<PartitionId, Leaderless>,
     /// The partitions that have a time for their next check, earliest first. So those for which this broker
     /// ranks first come first.
-    due: BTreeSet<(Duration, PartitionId)>,
+    due: BTreeSet<(Moment, PartitionId)>,
     /// The first topic that is not examined yet, and since when the examination is due.
-    unexamined: Option<(TopicId, Duration)>,
+    unexamined: Option<(TopicId, Moment)>,
 }
 
 #[derive(Debug)]
 struct Leaderless {
     /// The leader epoch that ended.
     epoch: LeaderEpoch,
-    since: Duration,
+    since: Moment,
     /// Its time in [`LeaderlessPartitions::due`]; `None`: only after a change.
-    check_at: Option<Duration>,
+    check_at: Option<Moment>,
     /// No ballot is sent before this time, even after a change.
-    not_before: Duration,
+    not_before: Moment,
     /// Number of rejected ballots in a row.
     losses: u32,
 }
 
 impl LeaderlessPartitions {
     /// Applies a newer image, and this broker's id and epoch by its own session.
-    pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Duration) {
+    pub fn observe(&mut self, image: &Arc<ClusterImage>, me: ReplicaEntry, now: Moment) {
         let seen = std::mem::replace(&mut self.seen, Arc::clone(image));
         for id in image.changed_topics(&seen) {
             let Some(topic) = image.topic_by_id(id) else {
@@ -102,7 +102,7 @@ impl LeaderlessPartitions {
         topic: &TopicImage,
         before: Option<&Arc<TopicImage>>,
         me: ReplicaEntry,
-        now: Duration,
+        now: Moment,
     ) {
         for (index, state) in (0..).zip(&topic.partitions) {
             let id = (topic.id, index);
@@ -120,7 +120,7 @@ impl LeaderlessPartitions {
 
             if is_leaderless {
                 let partition =
-                    Leaderless { epoch, since: now, check_at: None, not_before: Duration::ZERO, losses: 0 };
+                    Leaderless { epoch, since: now, check_at: None, not_before: Moment::BOOT, losses: 0 };
                 self.partitions.entry(id).or_insert(partition);
                 self.check_at(id, Some(now));
             }
@@ -140,7 +140,7 @@ impl LeaderlessPartitions {
         self.partitions.remove(&id);
     }
 
-    fn check_at(&mut self, id: PartitionId, at: Option<Duration>) {
+    fn check_at(&mut self, id: PartitionId, at: Option<Moment>) {
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let at = at.map(|at| at.max(partition.not_before));
         if let Some(before) = std::mem::replace(&mut partition.check_at, at) {
@@ -156,7 +156,7 @@ impl LeaderlessPartitions {
     }
 
     /// When [`LeaderlessPartitions::ballots`] has something to do next; `None`: only after a change.
-    pub fn next_due(&self) -> Option<Duration> {
+    pub fn next_due(&self) -> Option<Moment> {
         self.unexamined.map(|(_, since)| since).or(self.due.first().map(|(at, _)| *at))
     }
 
@@ -164,7 +164,7 @@ impl LeaderlessPartitions {
     /// the k ahead of it. `can_serve`: whether the log of a partition is recovered and its directory works.
     pub fn ballots(
         &mut self,
-        now: Duration,
+        now: Moment,
         rules: impl Fn(&ClusterImage, &TopicImage) -> ElectionRules,
         can_serve: impl Fn(TopicId, i32) -> bool,
     ) -> Vec<Ballot> {
@@ -210,7 +210,7 @@ impl LeaderlessPartitions {
 
     /// Applies the outcome of a ballot. `chance`, from 0 to 1, is random: candidates that lost retry at
     /// different times.
-    pub fn note_outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Duration, chance: f64) {
+    pub fn note_outcome(&mut self, ballot: &Ballot, outcome: &PartitionOutcome, now: Moment, chance: f64) {
         let id = (ballot.change.topic, ballot.change.partition);
         let Some(partition) = self.partitions.get_mut(&id) else { return };
         let pause = match outcome {

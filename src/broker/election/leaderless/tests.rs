@@ -2,8 +2,6 @@
 
 //! Tests campaigns with data: images, times and outcomes in, ballots out.
 
-use std::time::Duration;
-
 use ketcd_base::types::{BrokerEpoch, BrokerId, PartitionEpoch, TopicName};
 use ketcd_metadata::MetadataError;
 use ketcd_metadata::image::{BrokerImage, PartitionImage};
@@ -56,10 +54,6 @@ fn image(live: &[i32], topics: &[Arc<TopicImage>]) -> ClusterImage {
     }
 }
 
-fn ms(ms: u64) -> Duration {
-    Duration::from_millis(ms)
-}
-
 struct Campaign {
     leaderless: LeaderlessPartitions,
     unclean: bool,
@@ -72,14 +66,14 @@ impl Campaign {
     }
 
     fn observe(&mut self, image: &ClusterImage, at: u64) {
-        self.leaderless.observe(&Arc::new(image.clone()), ME, ms(at));
+        self.leaderless.observe(&Arc::new(image.clone()), ME, Moment::from_millis(at));
     }
 
     fn ballots(&mut self, at: u64) -> Vec<Ballot> {
         let unclean = self.unclean;
         let not_ready = self.not_ready.clone();
         let rules = |_: &ClusterImage, _: &TopicImage| ElectionRules { min_insync_replicas: 1, unclean };
-        self.leaderless.ballots(ms(at), rules, |_, index| !not_ready.contains(&index))
+        self.leaderless.ballots(Moment::from_millis(at), rules, |_, index| !not_ready.contains(&index))
     }
 
     /// The partitions of the ballots sent at a time.
@@ -88,7 +82,7 @@ impl Campaign {
     }
 
     fn next(&self) -> Option<u64> {
-        self.leaderless.next_due().map(|at| u64::try_from(at.as_millis()).unwrap())
+        self.leaderless.next_due().map(|at| u64::try_from(at.ms_since_boot()).unwrap())
     }
 }
 
@@ -182,7 +176,12 @@ fn pause_after_rejected_ballots_grows_with_each_loss() {
     for _ in 0..8 {
         let ballots = campaign.ballots(now);
         assert_eq!(ballots.len(), 1, "at {now}");
-        campaign.leaderless.note_outcome(&ballots[0], &PartitionOutcome::Rejected, ms(now), 1.0);
+        campaign.leaderless.note_outcome(
+            &ballots[0],
+            &PartitionOutcome::Rejected,
+            Moment::from_millis(now),
+            1.0,
+        );
         // Other changes do not shorten the pause.
         campaign.observe(&image(&[2, 9], &topics), now);
         campaign.observe(&image(&[2], &topics), now);
@@ -200,7 +199,7 @@ fn pause_after_rejected_ballot_is_random() {
         let mut campaign = Campaign::new();
         campaign.observe(&image(&[2], &topics), 0);
         let ballots = campaign.ballots(0);
-        campaign.leaderless.note_outcome(&ballots[0], &PartitionOutcome::Rejected, Duration::ZERO, chance);
+        campaign.leaderless.note_outcome(&ballots[0], &PartitionOutcome::Rejected, Moment::BOOT, chance);
         assert_eq!(campaign.next(), Some(expected));
     }
 }
@@ -214,7 +213,7 @@ fn ballots_are_retried_after_lost_responses_and_etcd_outages() {
         let mut campaign = Campaign::new();
         campaign.observe(&image(&[2], &topics), 0);
         let first = campaign.ballots(0);
-        campaign.leaderless.note_outcome(&first[0], &outcome, Duration::ZERO, 1.0);
+        campaign.leaderless.note_outcome(&first[0], &outcome, Moment::BOOT, 1.0);
         assert_eq!(campaign.sent(expected - 1), NONE);
         // The same compares: etcd accepts at most one of both.
         assert_eq!(campaign.ballots(expected), first);
@@ -301,7 +300,7 @@ fn large_failover_is_sent_in_batches() {
         sent += ballots.len();
         for ballot in &ballots {
             let written = PartitionOutcome::Written(PartitionEpoch(200));
-            campaign.leaderless.note_outcome(ballot, &written, ms(1), 0.5);
+            campaign.leaderless.note_outcome(ballot, &written, Moment::from_millis(1), 0.5);
         }
     }
     assert_eq!(sent, partitions.len());

@@ -10,7 +10,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::random;
+use ketcd_base::types::{Moment, random};
 use ketcd_replication::fetch_waiter::PartitionKey;
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -34,7 +34,7 @@ const CONSUMER_PART: usize = 4;
 
 struct CachedSession {
     session: Arc<Mutex<Session>>,
-    last_used: Duration,
+    last_used: Moment,
     size_bytes: usize,
     /// Whether the session belongs to a follower.
     is_followers: bool,
@@ -43,9 +43,9 @@ struct CachedSession {
 impl CachedSession {
     /// Whether no request is being served in this session, and none has arrived for `time`. A request that
     /// waits for records counts as being served.
-    fn is_unused_for(&self, time: Duration, now: Duration) -> bool {
+    fn is_unused_for(&self, time: Duration, now: Moment) -> bool {
         // Each request that is being served holds a clone of the `Arc`.
-        Arc::strong_count(&self.session) == 1 && now.saturating_sub(self.last_used) > time
+        Arc::strong_count(&self.session) == 1 && now - self.last_used > time
     }
 }
 
@@ -53,7 +53,7 @@ impl CachedSession {
 struct CachedSessions {
     by_id: BTreeMap<i32, CachedSession>,
     /// The time before which consumers get no new session: see [`SEARCH_PAUSE`].
-    next_search: Duration,
+    next_search: Moment,
     size_bytes: usize,
 }
 
@@ -61,7 +61,7 @@ impl CachedSessions {
     fn remove(&mut self, id: i32) {
         if let Some(slot) = self.by_id.remove(&id) {
             self.size_bytes -= slot.size_bytes;
-            self.next_search = Duration::ZERO;
+            self.next_search = Moment::BOOT;
         }
     }
 
@@ -102,7 +102,7 @@ impl FetchSessions {
         request: SessionRequest,
         wanted: Vec<FetchPartition>,
         forgotten: &[PartitionKey],
-        now: Duration,
+        now: Moment,
     ) -> Result<SessionContext, SessionError> {
         if request.epoch <= 0 {
             // As in KIP-227, the epochs 0 and -1 close the request's session, and 0 asks for a new session.
@@ -120,12 +120,7 @@ impl FetchSessions {
 
     /// Opens a session. Returns `None` if the session does not fit, or if a consumer asks during the
     /// [`SEARCH_PAUSE`].
-    fn open(
-        &self,
-        request: SessionRequest,
-        wanted: &[FetchPartition],
-        now: Duration,
-    ) -> Option<SessionFetch> {
+    fn open(&self, request: SessionRequest, wanted: &[FetchPartition], now: Moment) -> Option<SessionFetch> {
         if !request.follower && now < self.slots.lock().next_search {
             return None;
         }
@@ -166,7 +161,7 @@ impl FetchSessions {
         request: SessionRequest,
         wanted: Vec<FetchPartition>,
         forgotten: &[PartitionKey],
-        now: Duration,
+        now: Moment,
     ) -> Result<SessionFetch, SessionError> {
         let shared = {
             let mut slots = self.slots.lock();
@@ -208,7 +203,7 @@ impl FetchSessions {
 
     /// Updates the size of the request's session, and evicts other sessions if it needs more room. If the
     /// session no longer fits, this removes it and fails with [`SessionError::NotFound`].
-    fn resize(&self, request: SessionRequest, size_bytes: usize, now: Duration) -> Result<(), SessionError> {
+    fn resize(&self, request: SessionRequest, size_bytes: usize, now: Moment) -> Result<(), SessionError> {
         let mut slots = self.slots.lock();
         let Some(slot) = slots.by_id.get_mut(&request.id) else { return Ok(()) };
         let old_bytes = std::mem::replace(&mut slot.size_bytes, size_bytes);
@@ -239,7 +234,7 @@ impl FetchSessions {
         count: usize,
         size_bytes: usize,
         is_followers: bool,
-        now: Duration,
+        now: Moment,
     ) -> bool {
         while slots.by_id.len() + count > self.slots_max || slots.size_bytes + size_bytes > self.bytes_max {
             let mut evicted = slots.oldest(|slot| slot.is_unused_for(UNUSED_WHILE_FULL, now));
@@ -255,7 +250,7 @@ impl FetchSessions {
     }
 
     /// Removes the sessions that were not used for [`UNUSED`].
-    pub fn drop_unused(&self, now: Duration) {
+    pub fn drop_unused(&self, now: Moment) {
         let mut slots = self.slots.lock();
         slots.by_id.retain(|_, slot| !slot.is_unused_for(UNUSED, now));
         slots.size_bytes = slots.by_id.values().map(|slot| slot.size_bytes).sum();
@@ -274,6 +269,6 @@ fn new_id(slots: &CachedSessions) -> i32 {
 /// Removes unused sessions periodically, until `stop` is cancelled.
 pub async fn run(fetches: Arc<Fetches>, stop: CancellationToken) {
     while stop.run_until_cancelled(tokio::time::sleep(SWEEP_INTERVAL)).await.is_some() {
-        fetches.sessions.drop_unused(fetches.cx.clock.elapsed());
+        fetches.sessions.drop_unused(fetches.cx.clock.moment());
     }
 }

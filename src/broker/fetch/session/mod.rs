@@ -19,7 +19,7 @@ use std::time::Duration;
 
 pub use cache::FetchSessions;
 use foldhash::HashMap;
-use ketcd_base::types::{LeaderEpoch, Offset, TopicId};
+use ketcd_base::types::{LeaderEpoch, Moment, Offset, TopicId};
 use ketcd_log::ReadCursor;
 use ketcd_metadata::image::ReplicaEntry;
 use ketcd_protocol::error::ErrorCode;
@@ -82,7 +82,7 @@ pub struct Session {
 /// A read that included the unchanged partitions.
 #[derive(Debug, Clone, Copy)]
 struct FullRead {
-    at: Duration,
+    at: Moment,
     /// The registration of the follower; `None`: a consumer.
     reader: Option<ReplicaEntry>,
     /// Where it ended, if the session is too large to be read in one fetch.
@@ -141,7 +141,7 @@ impl Session {
     fn take_changed(
         &mut self,
         reader: Option<ReplicaEntry>,
-        now: Duration,
+        now: Moment,
         at_least_every: Duration,
     ) -> Vec<FetchPartition> {
         let changed = self.watch.take();
@@ -159,13 +159,13 @@ impl Session {
     fn due_for_full_read(
         &self,
         reader: Option<ReplicaEntry>,
-        now: Duration,
+        now: Moment,
         at_least_every: Duration,
     ) -> Range<usize> {
         let count = self.partitions.len();
         let Some(last) = self.last_full_read.filter(|last| last.reader == reader) else { return 0..count };
 
-        if now.saturating_sub(last.at) < at_least_every {
+        if now - last.at < at_least_every {
             0..0
         } else if count > READ_AGAIN_MAX {
             let from = if last.end < count { last.end } else { 0 };
@@ -282,7 +282,7 @@ impl SessionFetch {
     pub fn to_read(
         &self,
         reader: Option<ReplicaEntry>,
-        now: Duration,
+        now: Moment,
         at_least_every: Duration,
     ) -> Option<Vec<FetchPartition>> {
         Some(self.session_if_current()?.take_changed(reader, now, at_least_every))

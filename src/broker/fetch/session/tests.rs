@@ -41,25 +41,24 @@ fn partitions(context: &SessionContext) -> Vec<FetchPartition> {
 #[test]
 fn incremental_fetch_includes_partitions_named_before() {
     let sessions = FetchSessions::new(2, BYTES);
-    let context =
-        sessions.begin(request(0, 0), vec![wanted(0, 5), wanted(1, 6)], &[], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(0, 0), vec![wanted(0, 5), wanted(1, 6)], &[], Moment::BOOT).unwrap();
     let id = context.id();
     assert_ne!(id, 0);
-    let context = sessions.begin(request(id, 1), vec![wanted(1, 9)], &[], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(id, 1), vec![wanted(1, 9)], &[], Moment::BOOT).unwrap();
     assert!(matches!(&context, SessionContext::Incremental(current) if current.id == id));
     let partitions = partitions(&context);
     assert_eq!(
         partitions.iter().map(|p| (p.key.index, p.fetch_offset)).collect::<Vec<_>>(),
         [(0, 5), (1, 9)]
     );
-    let context = sessions.begin(request(id, 2), vec![], &[named(0)], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(id, 2), vec![], &[named(0)], Moment::BOOT).unwrap();
     assert_eq!(indexes(&self::partitions(&context)), [1]);
 }
 
 #[test]
 fn wrong_session_id_or_epoch_is_rejected() {
     let sessions = FetchSessions::new(2, BYTES);
-    let now = Duration::ZERO;
+    let now = Moment::BOOT;
     assert_eq!(sessions.begin(request(7, 1), vec![], &[], now).unwrap_err(), SessionError::NotFound(7));
     let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], now).unwrap();
     assert_eq!(
@@ -74,24 +73,24 @@ fn wrong_session_id_or_epoch_is_rejected() {
 fn number_of_sessions_is_limited_and_unused_session_is_replaced() {
     let sessions = FetchSessions::new(1, BYTES);
     let begin = |now| sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], now).unwrap().id();
-    assert_ne!(begin(Duration::ZERO), 0);
-    assert_eq!(begin(UNUSED_WHILE_FULL), 0);
-    assert_ne!(begin(UNUSED_WHILE_FULL + Duration::from_secs(1)), 0);
+    assert_ne!(begin(Moment::BOOT), 0);
+    assert_eq!(begin(Moment::after_boot(UNUSED_WHILE_FULL)), 0);
+    assert_ne!(begin(Moment::after_boot(UNUSED_WHILE_FULL + Duration::from_secs(1))), 0);
     assert_eq!(sessions.count(), 1);
 }
 
 #[test]
 fn unused_session_is_removed_unless_its_request_waits() {
     let sessions = FetchSessions::new(5, BYTES);
-    let begin = || sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
+    let begin = || sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Moment::BOOT).unwrap();
     drop(begin());
     let waiting = begin();
-    sessions.drop_unused(UNUSED);
+    sessions.drop_unused(Moment::after_boot(UNUSED));
     assert_eq!(sessions.count(), 2);
-    sessions.drop_unused(UNUSED + Duration::from_secs(1));
+    sessions.drop_unused(Moment::after_boot(UNUSED + Duration::from_secs(1)));
     assert_eq!(sessions.count(), 1);
     drop(waiting);
-    sessions.drop_unused(UNUSED + Duration::from_secs(1));
+    sessions.drop_unused(Moment::after_boot(UNUSED + Duration::from_secs(1)));
     assert_eq!((sessions.count(), sessions.size_bytes()), (0, 0));
 }
 
@@ -99,17 +98,17 @@ fn unused_session_is_removed_unless_its_request_waits() {
 fn memory_of_sessions_is_limited() {
     let sessions = FetchSessions::new(1000, BYTES);
     let many = |count| (0..count).map(|index| wanted(index, 0)).collect::<Vec<_>>();
-    let begin = |count| sessions.begin(request(0, 0), many(count), &[], Duration::ZERO).unwrap().id();
+    let begin = |count| sessions.begin(request(0, 0), many(count), &[], Moment::BOOT).unwrap().id();
     assert_eq!(begin(100_000), 0, "a consumer may not use all memory");
     let ids: Vec<i32> = (0..1000).map(|_| begin(100)).collect();
     let opened = ids.iter().filter(|id| **id != 0).count();
     assert!((10..500).contains(&opened), "{opened}");
     assert!(sessions.size_bytes() <= BYTES);
-    let grown = sessions.begin(request(ids[0], 1), many(1000), &[], Duration::ZERO);
+    let grown = sessions.begin(request(ids[0], 1), many(1000), &[], Moment::BOOT);
     assert_eq!(grown.unwrap_err(), SessionError::NotFound(ids[0]));
     assert_eq!(sessions.count(), opened - 1);
     for id in ids {
-        sessions.begin(request(id, -1), vec![], &[], Duration::ZERO).unwrap();
+        sessions.begin(request(id, -1), vec![], &[], Moment::BOOT).unwrap();
     }
     assert_eq!((sessions.count(), sessions.size_bytes()), (0, 0));
 }
@@ -117,13 +116,12 @@ fn memory_of_sessions_is_limited() {
 #[test]
 fn size_of_session_does_not_grow_when_partitions_are_forgotten_and_named_again() {
     let sessions = FetchSessions::new(1, BYTES);
-    let context =
-        sessions.begin(request(0, 0), vec![wanted(0, 0), wanted(1, 0)], &[], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(0, 0), vec![wanted(0, 0), wanted(1, 0)], &[], Moment::BOOT).unwrap();
     let before = sessions.size_bytes();
     for epoch in (1..200).step_by(2) {
-        sessions.begin(request(context.id(), epoch), vec![], &[named(1)], Duration::ZERO).unwrap();
+        sessions.begin(request(context.id(), epoch), vec![], &[named(1)], Moment::BOOT).unwrap();
         assert!(sessions.size_bytes() < before);
-        sessions.begin(request(context.id(), epoch + 1), vec![wanted(1, 0)], &[], Duration::ZERO).unwrap();
+        sessions.begin(request(context.id(), epoch + 1), vec![wanted(1, 0)], &[], Moment::BOOT).unwrap();
         assert_eq!(sessions.size_bytes(), before);
     }
 }
@@ -133,13 +131,13 @@ fn follower_session_replaces_consumer_session_but_not_the_reverse() {
     let sessions = FetchSessions::new(2, BYTES);
     let begin = |follower, seconds| {
         let request = SessionRequest { follower, ..request(0, 0) };
-        sessions.begin(request, vec![wanted(0, 0)], &[], Duration::from_secs(seconds)).unwrap().id()
+        sessions.begin(request, vec![wanted(0, 0)], &[], Moment::from_secs(seconds)).unwrap().id()
     };
     let first = begin(false, 0);
     let second = begin(false, 1);
     assert_eq!(begin(false, 2), 0);
     assert_ne!(begin(true, 2), 0);
-    let next = |id| sessions.begin(request(id, 1), vec![], &[], Duration::from_secs(2)).map(|_| ());
+    let next = |id| sessions.begin(request(id, 1), vec![], &[], Moment::from_secs(2)).map(|_| ());
     assert_eq!(next(first), Err(SessionError::NotFound(first)), "the longest unused one");
     assert_eq!(next(second), Ok(()));
     assert_ne!(begin(true, 2), 0);
@@ -149,8 +147,8 @@ fn follower_session_replaces_consumer_session_but_not_the_reverse() {
 #[test]
 fn final_fetch_ends_its_session() {
     let sessions = FetchSessions::new(1, BYTES);
-    let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
-    let ended = sessions.begin(request(context.id(), -1), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Moment::BOOT).unwrap();
+    let ended = sessions.begin(request(context.id(), -1), vec![wanted(0, 0)], &[], Moment::BOOT).unwrap();
     assert_eq!(ended.id(), 0);
     assert_eq!(sessions.count(), 0);
 }
@@ -175,11 +173,10 @@ fn follower_reads_changed_and_named_partitions_and_periodically_all() {
     let asks = |id, epoch, named: &[i32]| {
         let request = SessionRequest { id, epoch, uses_ids: true, follower: true };
         let named = named.iter().map(|index| by_id(*index)).collect();
-        sessions.begin(request, named, &[], Duration::ZERO).unwrap()
+        sessions.begin(request, named, &[], Moment::BOOT).unwrap()
     };
     let inspect = |context: &SessionContext, epoch: i64, at: u64| {
-        let found =
-            context.current().unwrap().to_read(Some(follower(epoch)), Duration::from_millis(at), EVERY);
+        let found = context.current().unwrap().to_read(Some(follower(epoch)), Moment::from_millis(at), EVERY);
         found.map(|partitions| indexes(&partitions))
     };
     let context = asks(0, 0, &[0, 1, 2, 3]);
@@ -207,12 +204,12 @@ fn follower_reads_changed_and_named_partitions_and_periodically_all() {
 #[test]
 fn offsets_are_sent_again_after_leader_epoch_changes() {
     let sessions = FetchSessions::new(1, BYTES);
-    let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Moment::BOOT).unwrap();
     let sent = Some((Offset::ZERO, Offset::ZERO));
     context.current().unwrap().note_sent([(&named(0), sent, None)]);
     for (number, epoch, still_sent) in [(1, None, sent), (2, Some(LeaderEpoch(1)), None)] {
         let named = vec![FetchPartition { current_leader_epoch: epoch, ..wanted(0, 0) }];
-        let context = sessions.begin(request(context.id(), number), named, &[], Duration::ZERO).unwrap();
+        let context = sessions.begin(request(context.id(), number), named, &[], Moment::BOOT).unwrap();
         assert_eq!(partitions(&context)[0].sent, still_sent);
     }
 }
@@ -220,8 +217,8 @@ fn offsets_are_sent_again_after_leader_epoch_changes() {
 #[test]
 fn offsets_in_response_to_superseded_request_are_sent_again() {
     let sessions = FetchSessions::new(1, BYTES);
-    let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Duration::ZERO).unwrap();
-    let later = sessions.begin(request(context.id(), 1), vec![], &[], Duration::ZERO).unwrap();
+    let context = sessions.begin(request(0, 0), vec![wanted(0, 0)], &[], Moment::BOOT).unwrap();
+    let later = sessions.begin(request(context.id(), 1), vec![], &[], Moment::BOOT).unwrap();
     let sent = Some((Offset::ZERO, Offset::ZERO));
     context.current().unwrap().note_sent([(&named(0), sent, None)]);
     assert_eq!(partitions(&later)[0].sent, None);
@@ -234,9 +231,15 @@ fn unchanged_partitions_of_large_session_are_read_in_turns() {
     let request = SessionRequest { id: 0, epoch: 0, uses_ids: true, follower: true };
     let most = i32::try_from(READ_AGAIN_MAX).unwrap();
     let named = (0..most + 10).map(by_id).collect();
-    let context = FetchSessions::new(1, BYTES).begin(request, named, &[], Duration::ZERO).unwrap();
+    let context = FetchSessions::new(1, BYTES).begin(request, named, &[], Moment::BOOT).unwrap();
     let read = |current: u32| {
-        indexes(&context.current().unwrap().to_read(Some(follower(9)), EVERY * current, EVERY).unwrap())
+        indexes(
+            &context
+                .current()
+                .unwrap()
+                .to_read(Some(follower(9)), Moment::after_boot(EVERY * current), EVERY)
+                .unwrap(),
+        )
     };
     assert_eq!(read(0), Vec::from_iter(0..most + 10));
     assert_eq!(read(1), Vec::from_iter(0..most));

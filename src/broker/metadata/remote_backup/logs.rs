@@ -86,7 +86,7 @@ impl Writer {
             return Ok(());
         };
         let folder = backup::log_folder(&image.cluster_id, partition.topic_id(), partition.name().partition);
-        if self.written.logs_due.get(&folder).is_some_and(|due| self.cx.clock.elapsed() < *due) {
+        if self.written.logs_due.get(&folder).is_some_and(|due| self.cx.clock.moment() < *due) {
             return Ok(());
         }
 
@@ -97,7 +97,7 @@ impl Writer {
         let file = LogBackup::of_log(partition.log(), end).await?.encode();
         let pause = pause_after(file.len());
         self.write_partition(folder.clone(), state, file).await?;
-        self.written.logs_due.insert(folder, self.cx.clock.elapsed() + pause);
+        self.written.logs_due.insert(folder, self.cx.clock.moment() + pause);
         Ok(())
     }
 

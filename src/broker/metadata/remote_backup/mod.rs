@@ -11,7 +11,7 @@ use std::sync::Arc;
 use std::sync::atomic::Ordering;
 use std::time::Duration;
 
-use ketcd_base::types::{LeaderEpoch, Offset};
+use ketcd_base::types::{LeaderEpoch, Moment, Offset};
 use ketcd_client::reports::{Message, ProblemKind};
 use ketcd_coordinator::group::GroupCoordinator;
 use ketcd_coordinator::share::ShareCoordinator;
@@ -42,7 +42,7 @@ pub async fn run(
     storage: Arc<RemoteStorage>,
     stop: CancellationToken,
 ) {
-    let written = Written { since: cx.clock.elapsed(), ..Written::default() };
+    let written = Written { since: cx.clock.moment(), ..Written::default() };
     let writer =
         Writer { cx, groups, share_states, storage, written, unpruned: BTreeMap::new(), attempts: 0 };
     stop.run_until_cancelled(writer.run()).await;
@@ -59,7 +59,7 @@ enum Job {
 
 #[derive(Default)]
 struct JobState {
-    due: Duration,
+    due: Moment,
     failure: Option<TierFailure>,
 }
 
@@ -77,7 +77,7 @@ struct Writer {
 /// What this process has written since the last renewal.
 #[derive(Default)]
 struct Written {
-    since: Duration,
+    since: Moment,
     /// The metadata after the last note of a backup in etcd.
     noted: Position,
     /// The noted position, until its backup is written.
@@ -87,7 +87,7 @@ struct Written {
     /// For the folder of a log, the end of the backup that the leader of this epoch has found there.
     found_ends: BTreeMap<String, (LeaderEpoch, Offset)>,
     /// For the folder of a log, when the pause after its last backup ends.
-    logs_due: BTreeMap<String, Duration>,
+    logs_due: BTreeMap<String, Moment>,
 }
 
 /// A partition needs a new backup when this changes.
@@ -114,7 +114,7 @@ impl Writer {
     }
 
     fn renew_if_due(&mut self, interval: Duration) {
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         let is_old = now >= self.written.since + interval.saturating_mul(RENEWAL_INTERVALS).min(RENEWAL_MAX);
         if self.storage.store.was_wrong.swap(false, Ordering::Relaxed) || is_old {
             self.written = Written { since: now, ..Written::default() };
@@ -123,7 +123,7 @@ impl Writer {
 
     async fn run_if_due(&mut self, job: Job, state: &mut JobState, interval: Duration) {
         let image = self.cx.image();
-        let began = self.cx.clock.elapsed();
+        let began = self.cx.clock.moment();
         if began < state.due || image.store_id().is_none() || image.restored_revision == UNFINISHED {
             return;
         }
@@ -140,12 +140,12 @@ impl Writer {
             Err(_) if job == Job::Pruning => LASTING / 2,
             Err(_) => PACE,
         };
-        state.due = self.cx.clock.elapsed() + pause;
+        state.due = self.cx.clock.moment() + pause;
         TierFailure::note(&mut state.failure, outcome.err(), began);
     }
 
     fn report(&self, jobs: &BTreeMap<Job, JobState>) {
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         let problem = jobs.iter().find_map(|(job, state)| {
             let error = &state.failure.as_ref().filter(|failure| now >= failure.since + LASTING)?.error;
             let consequence = match job {

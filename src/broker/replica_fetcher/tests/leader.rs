@@ -9,7 +9,7 @@ use bytes::{Buf as _, Bytes, BytesMut};
 use kafka_protocol::messages::api_versions_response::ApiVersion;
 use kafka_protocol::messages::{ApiVersionsResponse, ResponseHeader};
 use kafka_protocol::protocol::Encodable as _;
-use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, Offset, TopicId};
+use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, Moment, Offset, TopicId};
 use ketcd_log::{ReadError, ReadOptions};
 use ketcd_metadata::image::ReplicaEntry;
 use ketcd_protocol::codec::header;
@@ -176,7 +176,7 @@ impl Leader {
         let id = request.session_id;
         let epoch = request.session_epoch;
         let session = SessionRequest { id, epoch, uses_ids: true, follower: false };
-        let begun = self.sessions.begin(session, wanted.collect(), &forgotten, Duration::ZERO);
+        let begun = self.sessions.begin(session, wanted.collect(), &forgotten, Moment::BOOT);
         let frame = move |response: &FetchResponse| {
             Bytes::from(response.encode_frame(version, correlation_id).concat())
         };

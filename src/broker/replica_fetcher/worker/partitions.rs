@@ -7,7 +7,7 @@
 use std::time::Duration;
 
 use bytes::Bytes;
-use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset, TopicId};
+use ketcd_base::types::{Clock, LeaderEpoch, MaybeFuture, Offset, TopicId};
 use ketcd_log::Unusable;
 use ketcd_protocol::messages::fetch_request::FetchPartition;
 use ketcd_protocol::messages::fetch_response::{FetchResponse, FetchedPartition};
@@ -105,7 +105,7 @@ impl Worker {
             && let Some(partition) = followed.partition.upgrade()
         {
             let has_reached = partition.log().log_end_offset() >= high_watermark;
-            followed.progress = followed.progress.after_response(has_reached, self.shared.started.elapsed());
+            followed.progress = followed.progress.after_response(has_reached, Clock::system().moment());
         }
         self.pass_on_if_due(key);
     }
@@ -207,7 +207,7 @@ impl Worker {
         }
 
         if entry.followed.is_throttled {
-            let pause = self.shared.throttle.add(0, None, self.shared.started.elapsed());
+            let pause = self.shared.throttle.add(0, None, Clock::system().moment());
             if !pause.is_zero() {
                 self.pause_partition(key, tokio::time::Instant::now() + pause.min(THROTTLED_MAX));
                 return;
@@ -276,7 +276,7 @@ impl Worker {
 
         if entry.followed.is_throttled {
             let bytes = response.records.iter().map(Bytes::len).sum();
-            self.shared.throttle.add(bytes, None, self.shared.started.elapsed());
+            self.shared.throttle.add(bytes, None, Clock::system().moment());
         }
 
         entry.high_watermark = Offset::new(response.high_watermark);

@@ -16,7 +16,7 @@ use futures_util::FutureExt as _;
 use futures_util::future::{BoxFuture, Shared, join_all};
 use ketcd_base::debug;
 use ketcd_base::types::throttle::SharedThrottle;
-use ketcd_base::types::{BrokerId, Offset};
+use ketcd_base::types::{BrokerId, Moment, Offset};
 use ketcd_client::reports::{HOLES, HolesQuestion, ReplicaHoles};
 use ketcd_log::Log;
 use ketcd_metadata::image::ClusterImage;
@@ -64,7 +64,7 @@ struct Check {
     replicas: Vec<BrokerId>,
     /// Completes when the reading ends, and says whether all offsets could be read.
     has_succeeded: Shared<BoxFuture<'static, bool>>,
-    asked_at: Duration,
+    asked_at: Moment,
     /// Whether the last response allowed the asking broker to cut its log.
     is_agreed: bool,
     /// Stops the reading when this check is dropped, because no broker asks for its result any more.
@@ -78,7 +78,7 @@ impl Check {
 
     /// Returns whether `asker` has been allowed to cut its log, and is about to do so or is still fetching
     /// the records again.
-    fn is_in_repair(&self, image: &ClusterImage, id: PartitionId, asker: BrokerId, now: Duration) -> bool {
+    fn is_in_repair(&self, image: &ClusterImage, id: PartitionId, asker: BrokerId, now: Moment) -> bool {
         let is_assigned = image.partition(id.0, id.1).is_some_and(|state| state.replicas.contains(&asker));
         let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !image.is_in_sync(id, asker);
         self.is_agreed && (is_fetching || now < self.asked_at + LEAVES_WITHIN)
@@ -123,7 +123,7 @@ impl Replicas {
     fn check_for(&self, log: &Arc<Log>, question: &HolesQuestion) -> bool {
         let id = (question.topic_id, question.partition);
         let image = self.cx.image();
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         self.log_checks.throttle.set_rate(check_rate(&self.cx, &image));
 
         let mut all = self.log_checks.checks.lock();
@@ -155,13 +155,13 @@ impl Replicas {
         let reading = abandoned.clone().drop_guard();
 
         let checked = log.check_offsets_paced(offsets.clone(), move |bytes| {
-            (!abandoned.is_cancelled()).then(|| throttle.add(bytes as usize, Some(burst), clock.elapsed()))
+            (!abandoned.is_cancelled()).then(|| throttle.add(bytes as usize, Some(burst), clock.moment()))
         });
         Check {
             offsets,
             replicas,
             has_succeeded: async move { checked.await.is_ok() }.boxed().shared(),
-            asked_at: self.cx.clock.elapsed(),
+            asked_at: self.cx.clock.moment(),
             is_agreed: false,
             _reading: reading,
         }
@@ -179,7 +179,7 @@ impl Replicas {
     /// Drops the checks for which no broker has asked for a while.
     pub(in crate::replicas) fn forget_old_checks(&self) {
         let image = self.cx.image();
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         self.log_checks.checks.lock().retain(|id, checks| {
             checks.retain(|asker, check| {
                 now < check.asked_at + KEPT_FOR || check.is_in_repair(&image, *id, *asker, now)

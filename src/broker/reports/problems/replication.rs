@@ -71,7 +71,7 @@ impl Reports {
     }
 
     fn slow_followers(&self) -> Option<Problem> {
-        let now = self.cx.clock.elapsed();
+        let now = self.cx.clock.moment();
         let image = self.cx.image();
         let slow = linked_brokers(&self.cx, &image).filter(|broker| self.cx.links.to(broker.id).is_slow(now));
         let slow: Vec<_> = slow.map(|broker| format!("broker {} is slow", broker.id)).collect();

@@ -18,7 +18,7 @@ use crate::run::{WebUi, closed_web_ui, load, shut_down, start};
 const DATA: &str = "./ketcd-data";
 
 pub async fn run(mut args: DevArgs, web_ui: WebUi, supervisor: &mut Supervisor) -> Outcome {
-    let begun = Clock::system().elapsed();
+    let begun = Clock::system().moment();
     store::add_settings(&mut args)?;
     let security = DevSecurity::new(args.data.as_deref().unwrap_or(Path::new(DATA)), args.tls, args.sasl);
     let protocol = security.as_ref().map(|security| security.protocol);
@@ -50,7 +50,7 @@ pub async fn run(mut args: DevArgs, web_ui: WebUi, supervisor: &mut Supervisor) 
         (_, true) => format!("reused: {}", count(node.broker().image().topic_names.len(), "topic")),
         (_, false) => "new".to_owned(),
     };
-    let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
+    let seconds = (Clock::system().moment() - begun).as_secs_f64();
     let screen = screen(&node, &format!("{} ({state})", data.display()), security.as_ref(), seconds);
 
     let served = supervisor.serve(&ready(&node, data, security.as_ref()), &screen).await;

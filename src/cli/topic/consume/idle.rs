@@ -2,10 +2,12 @@
 
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
+
 /// One fetch from every leader, with the printing of its records.
 pub struct Round {
-    pub began: Duration,
-    pub ended: Duration,
+    pub began: Moment,
+    pub ended: Moment,
     /// All records that were printed so far.
     pub records: u64,
     /// Whether a leader has more records than it has returned.
@@ -19,7 +21,7 @@ pub struct IdleTimeout {
     /// from the bucket.
     extension: Duration,
     records: u64,
-    idle_since: Option<Duration>,
+    idle_since: Option<Moment>,
     is_over: bool,
 }
 
@@ -45,7 +47,7 @@ impl IdleTimeout {
 
         let since = *self.idle_since.get_or_insert(round.began);
         let limit = if round.is_behind { self.limit.saturating_add(self.extension) } else { self.limit };
-        self.is_over = round.ended.saturating_sub(since) >= limit;
+        self.is_over = round.ended - since >= limit;
     }
 }
 
@@ -58,8 +60,8 @@ mod tests {
         let mut idle = IdleTimeout::new(Duration::from_secs(5), Duration::from_secs(10));
         let mut is_over_after = |began, ended, records, is_behind| {
             idle.note(&Round {
-                began: Duration::from_secs(began),
-                ended: Duration::from_secs(ended),
+                began: Moment::from_secs(began),
+                ended: Moment::from_secs(ended),
                 records,
                 is_behind,
             });

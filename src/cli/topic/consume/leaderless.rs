@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_operations::client::start::{Position, Start};
 
 use crate::prelude::*;
@@ -15,14 +15,14 @@ const INTERVAL: Duration = Duration::from_secs(1);
 pub struct Leaderless {
     from: Start,
     partitions: BTreeSet<i32>,
-    next_lookup: Duration,
+    next_lookup: Moment,
 }
 
 impl Leaderless {
     /// Tracks the `wanted` partitions that have no entry in `positions`.
     pub fn new(from: Start, wanted: &[i32], positions: &BTreeMap<i32, Position>) -> Self {
         let partitions = wanted.iter().copied().filter(|partition| !positions.contains_key(partition));
-        Self { from, partitions: partitions.collect(), next_lookup: Duration::ZERO }
+        Self { from, partitions: partitions.collect(), next_lookup: Moment::BOOT }
     }
 
     pub fn first(&self) -> Option<i32> {
@@ -35,7 +35,7 @@ impl Leaderless {
         cluster: &mut Cluster,
         topic: &str,
     ) -> Outcome<BTreeMap<i32, Position>> {
-        let now = Clock::system().elapsed();
+        let now = Clock::system().moment();
         if self.partitions.is_empty() || now < self.next_lookup {
             return Ok(BTreeMap::new());
         }

@@ -4,7 +4,7 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_client::StrBytes;
 use ketcd_client::messages::join_group_request::JoinGroupRequestProtocol;
 use ketcd_client::messages::join_group_response::JoinGroupResponseMember;
@@ -38,7 +38,7 @@ pub struct Member {
     /// By partition: the offset after what was printed, and the last one that was committed.
     read: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
-    next_heartbeat: Duration,
+    next_heartbeat: Moment,
     /// Assigned partitions that are not read yet.
     pub leaderless: Leaderless,
 }
@@ -66,7 +66,7 @@ impl Member {
         cluster: &mut Cluster,
         topic: &str,
     ) -> Outcome<Option<BTreeMap<i32, i64>>> {
-        let now = Clock::system().elapsed();
+        let now = Clock::system().moment();
         if self.generation.is_some() && now >= self.next_heartbeat {
             self.next_heartbeat = now + INTERVAL;
             self.commit(cluster, topic).await?;

@@ -9,7 +9,7 @@ mod member;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
-use ketcd_base::types::Clock;
+use ketcd_base::types::{Clock, Moment};
 use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::Isolation;
 use ketcd_operations::client::start::Start;
@@ -268,7 +268,7 @@ impl Consumer {
     /// process.
     async fn print(&mut self, cluster: &mut Cluster) -> Outcome {
         retry_with_failover(cluster.timeout, async || {
-            let began = Clock::system().elapsed();
+            let began = Clock::system().moment();
             let read = self.reader.print_round(cluster).await;
             match &read {
                 Ok(()) => {
@@ -285,9 +285,9 @@ impl Consumer {
         .await
     }
 
-    fn note_round(&mut self, began: Duration) {
+    fn note_round(&mut self, began: Moment) {
         if let Some(idle) = &mut self.idle {
-            let ended = Clock::system().elapsed();
+            let ended = Clock::system().moment();
             idle.note(&Round {
                 began,
                 ended,

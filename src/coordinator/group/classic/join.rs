@@ -130,7 +130,7 @@ impl ClassicGroup {
             // member.
             self.pending.insert(fresh.clone());
             let key = TimerKey::PendingMember(self.group.clone(), fresh.clone());
-            context.timers.set(key, context.now.elapsed_ms + i64::from(request.session_timeout_ms));
+            context.timers.set(key, context.now.moment.plus_ms(i64::from(request.session_timeout_ms)));
             self.extend_initial_delay(context);
             let response = JoinGroupResponse::refused(ErrorCode::MemberIdRequired, fresh);
             context.respond(ticket, Response::Join(response));

@@ -37,7 +37,7 @@ mod tests;
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_base::types::Millis;
+use ketcd_base::types::{Millis, Moment};
 use ketcd_protocol::error::ErrorCode;
 
 pub use self::join::join_error;
@@ -103,9 +103,9 @@ pub enum Phase {
     Empty,
     /// Members are joining.
     Preparing {
-        /// Set only in the first rebalance of an empty group: the time, as in [`Now::elapsed_ms`], at which
+        /// Set only in the first rebalance of an empty group: the time at which
         /// the wait for more members ends at the latest.
-        initial_until_ms: Option<Millis>,
+        initial_until: Option<Moment>,
     },
     /// The members have joined, and the leader is assigning the partitions.
     Completing {
@@ -258,7 +258,7 @@ impl ClassicGroup {
             let timeout_ms =
                 if known.is_new { NEW_MEMBER_JOIN_TIMEOUT_MS } else { known.session_timeout_ms.into() };
             let key = TimerKey::Session(self.group.clone(), member.clone());
-            context.timers.set(key, context.now.elapsed_ms + timeout_ms);
+            context.timers.set(key, context.now.moment.plus_ms(timeout_ms));
         }
     }
 

@@ -84,15 +84,15 @@ impl ClassicGroup {
         context.timers.cancel(&TimerKey::Sync(self.group.clone()));
         let now = context.now;
         if self.phase == Phase::Empty {
-            let until_ms = now.elapsed_ms + context.settings.initial_rebalance_delay_ms.max(0);
-            self.enter(Phase::Preparing { initial_until_ms: Some(until_ms) }, now);
-            if until_ms > now.elapsed_ms {
+            let until = now.moment.plus_ms(context.settings.initial_rebalance_delay_ms.max(0));
+            self.enter(Phase::Preparing { initial_until: Some(until) }, now);
+            if until > now.moment {
                 self.extend_initial_delay(context);
             } else {
                 self.complete_join(context);
             }
         } else {
-            self.enter(Phase::Preparing { initial_until_ms: None }, now);
+            self.enter(Phase::Preparing { initial_until: None }, now);
             if self.all_joined() {
                 self.complete_join(context);
             } else {
@@ -104,17 +104,17 @@ impl ClassicGroup {
     /// In the first rebalance of an empty group, each new member restarts the quiet period, up to the maximum
     /// wait.
     pub(super) fn extend_initial_delay(&self, context: &mut Context<'_>) {
-        if let Phase::Preparing { initial_until_ms: Some(until_ms) } = self.phase {
+        if let Phase::Preparing { initial_until: Some(until) } = self.phase {
             let quiet_ms = (context.settings.initial_rebalance_delay_ms / QUIET_PERIODS).max(QUIET_MS_MIN);
-            let at_ms = until_ms.min(context.now.elapsed_ms + quiet_ms);
-            context.timers.set(TimerKey::Join(self.group.clone()), at_ms);
+            let at = until.min(context.now.moment.plus_ms(quiet_ms));
+            context.timers.set(TimerKey::Join(self.group.clone()), at);
         }
     }
 
     /// Ends the join phase if all members have joined. The first one of an empty group ends only by its
     /// deadline.
     pub(super) fn complete_if_all_joined(&mut self, context: &mut Context<'_>) {
-        if self.phase == (Phase::Preparing { initial_until_ms: None }) && self.all_joined() {
+        if self.phase == (Phase::Preparing { initial_until: None }) && self.all_joined() {
             self.complete_join(context);
         }
     }
@@ -125,8 +125,8 @@ impl ClassicGroup {
 
     /// The join phase lasts as long as the longest rebalance timeout of the members.
     fn wait_for_joins(&self, context: &mut Context<'_>, at_least_ms: Millis) {
-        let at_ms = context.now.elapsed_ms + self.rebalance_timeout_ms().max(at_least_ms);
-        context.timers.set(TimerKey::Join(self.group.clone()), at_ms);
+        let at = context.now.moment.plus_ms(self.rebalance_timeout_ms().max(at_least_ms));
+        context.timers.set(TimerKey::Join(self.group.clone()), at);
     }
 
     fn rebalance_timeout_ms(&self) -> Millis {
@@ -172,8 +172,8 @@ impl ClassicGroup {
                 "all members have joined"
             );
             self.respond_to_joins(context);
-            let at_ms = context.now.elapsed_ms + self.rebalance_timeout_ms();
-            context.timers.set(TimerKey::Sync(self.group.clone()), at_ms);
+            let at = context.now.moment.plus_ms(self.rebalance_timeout_ms());
+            context.timers.set(TimerKey::Sync(self.group.clone()), at);
         }
     }
 

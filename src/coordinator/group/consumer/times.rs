@@ -19,7 +19,7 @@ impl ConsumerGroup {
             None => self.configured(context, context.settings.consumer_session_timeout_ms),
         };
         let key = TimerKey::ConsumerSession(self.group.clone(), member.clone());
-        context.timers.set(key, context.now.elapsed_ms + Millis::from(timeout_ms.max(0)));
+        context.timers.set(key, context.now.moment.plus_ms(Millis::from(timeout_ms.max(0))));
     }
 
     /// Sets the revocation deadline of `member` if it must revoke partitions, else cancels it. Classic
@@ -28,7 +28,7 @@ impl ConsumerGroup {
         let Some(known) = self.members.get(member).filter(|known| !known.is_classic()) else { return };
         let key = TimerKey::ConsumerRebalance(self.group.clone(), member.clone());
         if known.current.state == MemberState::Unrevoked {
-            context.timers.set(key, context.now.elapsed_ms + known.rebalance_timeout_ms());
+            context.timers.set(key, context.now.moment.plus_ms(known.rebalance_timeout_ms()));
         } else {
             context.timers.cancel(&key);
         }
@@ -38,7 +38,7 @@ impl ConsumerGroup {
     pub(super) fn arm_classic(&self, context: &mut Context<'_>, member: &Name) {
         let timeout_ms = self.members.get(member).map_or(0, Member::rebalance_timeout_ms);
         let key = TimerKey::ConsumerClassic(self.group.clone(), member.clone());
-        context.timers.set(key, context.now.elapsed_ms + timeout_ms);
+        context.timers.set(key, context.now.moment.plus_ms(timeout_ms));
     }
 
     /// Sets the deadline by which a classic member must sync or join again, unless it already has a deadline.
@@ -66,7 +66,7 @@ impl ConsumerGroup {
         let key = TimerKey::Assignment(self.group.clone());
         if self.state() == GroupState::Assigning {
             let wait_ms = self.assignment_wait_ms(context);
-            context.timers.set(key, context.now.elapsed_ms + wait_ms);
+            context.timers.set(key, context.now.moment.plus_ms(wait_ms));
         } else {
             context.timers.cancel(&key);
         }

@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ketcd_base::types::{LeaderEpoch, ProducerEpoch, TopicName};
+use ketcd_base::types::{LeaderEpoch, Moment, ProducerEpoch, TopicName};
 use ketcd_config::GroupConfig;
 use ketcd_metadata::image::TopicImage;
 use uuid::Uuid;
@@ -30,7 +30,7 @@ impl World {
         let mut timers = Timers::default();
         let mut result = CoordinatorResult::default();
         let mut context = Context {
-            now: Now { wall_ms: self.wall_ms, elapsed_ms: 0, uncertainty_ms: 0 },
+            now: Now { wall_ms: self.wall_ms, moment: Moment::BOOT, uncertainty_ms: 0 },
             epoch: LeaderEpoch(1),
             load_id: 1,
             batch_bytes_max: usize::MAX,

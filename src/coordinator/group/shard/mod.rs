@@ -380,7 +380,7 @@ impl Group {
 /// Sets the deadline for the next search for expired offsets, which is soon if the last step left some.
 fn set_next_expiry(context: &mut Context<'_>, more: bool) {
     let wait_ms = if more { SOON_MS } else { context.settings.offsets_retention_check_interval_ms };
-    context.timers.set(TimerKey::Expiry, context.now.elapsed_ms + wait_ms);
+    context.timers.set(TimerKey::Expiry, context.now.moment.plus_ms(wait_ms));
 }
 
 #[cfg(test)]

@@ -202,7 +202,7 @@ impl ShareGroup {
         let timeout_ms =
             context.settings.share.session_timeout_ms.in_group(context.image.group_config(&self.group));
         let key = TimerKey::ShareSession(self.group.clone(), id.clone());
-        context.timers.set(key, context.now.elapsed_ms + Millis::from(timeout_ms));
+        context.timers.set(key, context.now.moment.plus_ms(Millis::from(timeout_ms)));
     }
 }
 

@@ -3,7 +3,7 @@
 use std::ops::Deref;
 
 use bytes::Bytes;
-use ketcd_base::types::{LeaderEpoch, Millis};
+use ketcd_base::types::{LeaderEpoch, Moment};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::records::compression::Codec;
 
@@ -77,7 +77,7 @@ impl<S: Shard> StandaloneShard<S> {
         self.result(now, settings, image, S::image_changed)
     }
 
-    pub fn next_deadline(&self) -> Option<Millis> {
+    pub fn next_deadline(&self) -> Option<Moment> {
         self.timers.next()
     }
 

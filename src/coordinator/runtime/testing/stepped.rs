@@ -1,12 +1,10 @@
 //! A shard in one leader epoch, without threads: the caller passes the time, lets the log commit, and carries
 //! out the tasks.
 
-use std::time::Duration;
-
 use bytes::Bytes;
 use futures_util::FutureExt as _;
 use futures_util::future::BoxFuture;
-use ketcd_base::types::{LeaderEpoch, Millis};
+use ketcd_base::types::{LeaderEpoch, Moment};
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::records::compression::Codec;
@@ -65,7 +63,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         &self.active.shard
     }
 
-    pub fn next_deadline(&self) -> Option<Millis> {
+    pub fn next_deadline(&self) -> Option<Moment> {
         self.active.timers.next()
     }
 
@@ -105,7 +103,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
         };
         step(&mut self.active.shard, &mut context);
         self.written.extend(result.records.iter().cloned());
-        let target = Target { log: &self.log, epoch: self.epoch, now: elapsed(input.now) };
+        let target = Target { log: &self.log, epoch: self.epoch, now: input.now.moment };
         let work = self.active.finish_step(result, &target, Codec::None, input.now.wall_ms);
         self.wait_for(work.expect("the log accepts every batch"));
         self.pump(input.now);
@@ -123,7 +121,7 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
     pub fn pump(&mut self, now: Now) {
         while let Some(committed) = self.committing.as_mut().and_then(|waits| waits.now_or_never()) {
             self.committing = None;
-            let target = Target { log: &self.log, epoch: self.epoch, now: elapsed(now) };
+            let target = Target { log: &self.log, epoch: self.epoch, now: now.moment };
             let work = self.active.commit_done(committed, &target);
             self.wait_for(work.expect("the log has this leader"));
         }
@@ -147,8 +145,4 @@ impl<S: Shard<Record: Clone>> Stepped<S> {
     pub fn tasks(&mut self) -> Vec<S::Task> {
         std::mem::take(&mut self.active.due)
     }
-}
-
-fn elapsed(now: Now) -> Duration {
-    Duration::from_millis(u64::try_from(now.elapsed_ms).unwrap())
 }

@@ -136,7 +136,7 @@ impl Shard for Counters {
             }
             Command::Get(Get(name)) => context.respond(ticket, Response::Get(self.get(&name))),
             Command::Next(Next(name)) => {
-                context.timers.set(name.clone(), context.now.elapsed_ms + context.settings);
+                context.timers.set(name.clone(), context.now.moment.plus_ms(*context.settings));
                 self.waiting.entry(name).or_default().push(ticket);
             }
             Command::Publish(Publish(counter)) => {

@@ -1,6 +1,7 @@
 //! Deadlines.
 
 use futures_util::FutureExt as _;
+use ketcd_base::types::Moment;
 use tokio_util::sync::CancellationToken;
 
 use super::*;
@@ -28,13 +29,13 @@ async fn timer_of_an_old_epoch_has_no_effect() {
     lead(&coordinator, &log, 1);
     let parked = next(&coordinator, "a");
     let old = Arc::clone(coordinator.shards.load().get(&0).unwrap());
-    assert!(old.deadline() < i64::MAX);
+    assert!(old.deadline() < Moment::NEVER);
     lead(&coordinator, &log, 2);
     assert_eq!(in_time(parked).await, Err(ErrorCode::NotCoordinator));
     let before = log.epochs().len();
     clock.advance(Duration::from_secs(3600));
     old.tick();
-    assert_eq!(old.deadline(), i64::MAX);
+    assert_eq!(old.deadline(), Moment::NEVER);
     assert_eq!(log.epochs().len(), before);
 }
 
@@ -52,7 +53,7 @@ async fn expired_deadline_waits_until_enough_replicas_are_in_sync() {
     shard.tick();
     assert!((&mut parked).now_or_never().is_none());
     let again = shard.deadline();
-    assert!(again > coordinator.shared.now().elapsed_ms && again < i64::MAX);
+    assert!(again > coordinator.shared.now().moment && again < Moment::NEVER);
     log.set_in_sync(true);
     shard.tick();
     assert_eq!(in_time(parked).await, Ok(-1));

@@ -13,7 +13,7 @@ mod acquisition;
 
 use std::ops::Range;
 
-use ketcd_base::types::Millis;
+use ketcd_base::types::Moment;
 use ketcd_config::DeliveryRules;
 use rangemap::{RangeMap, RangeSet};
 
@@ -35,20 +35,20 @@ impl LockOwner {
 pub struct Step {
     pub holder: LockOwner,
     /// Of a monotonic clock.
-    pub now_ms: Millis,
+    pub now: Moment,
     pub rules: DeliveryRules,
 }
 
 impl Step {
     fn lock(&self) -> Lock {
-        Lock { holder: self.holder, until_ms: self.now_ms + Millis::from(self.rules.lock_ms) }
+        Lock { holder: self.holder, until: self.now.plus_ms(self.rules.lock_ms.into()) }
     }
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct Lock {
     holder: LockOwner,
-    until_ms: Millis,
+    until: Moment,
 }
 
 /// A record that waits for the dead-letter topic.
@@ -66,7 +66,7 @@ pub struct SharePartition {
     /// The acquired records. None of them is finished.
     locks: RangeMap<i64, Lock>,
     /// Released records that are not available before a time.
-    pauses: RangeMap<i64, Millis>,
+    pauses: RangeMap<i64, Moment>,
     /// The archiving records that were rejected at this leader. For the others, the reason is inferred from
     /// the delivery count.
     rejected: RangeSet<i64>,
@@ -98,9 +98,9 @@ impl SharePartition {
     }
 
     /// When the next lock or pause ends.
-    pub fn next_expiry_ms(&self) -> Option<Millis> {
-        let pauses = self.pauses.iter().map(|(_, until_ms)| *until_ms);
-        self.locks.iter().map(|(_, lock)| lock.until_ms).chain(pauses).min()
+    pub fn next_expiry(&self) -> Option<Moment> {
+        let pauses = self.pauses.iter().map(|(_, until)| *until);
+        self.locks.iter().map(|(_, lock)| lock.until).chain(pauses).min()
     }
 
     pub fn has_locks(&self, holder: LockOwner) -> bool {
@@ -123,11 +123,11 @@ impl SharePartition {
     /// Ends the pauses that are over, and releases the records whose locks have expired. Returns the number
     /// of these.
     pub fn expire(&mut self, step: &Step) -> i64 {
-        let over = self.pauses.iter().filter(|(_, until_ms)| **until_ms <= step.now_ms);
+        let over = self.pauses.iter().filter(|(_, until)| **until <= step.now);
         for offsets in over.map(|(offsets, _)| offsets.clone()).collect::<Vec<_>>() {
             self.pauses.remove(offsets);
         }
-        self.release_where(step, |lock| lock.until_ms <= step.now_ms)
+        self.release_where(step, |lock| lock.until <= step.now)
     }
 
     /// Releases all records of a session that has ended.
@@ -185,7 +185,7 @@ impl SharePartition {
                 AcknowledgeType::Accept | AcknowledgeType::Gap => Delivery::FINISHED,
                 AcknowledgeType::Release if count < step.rules.deliveries_max => {
                     if let pause_ms @ 1.. = step.rules.pause_ms(count) {
-                        self.pauses.insert(offsets.clone(), step.now_ms.saturating_add(pause_ms));
+                        self.pauses.insert(offsets.clone(), step.now.plus_ms(pause_ms));
                     }
                     Delivery { outcome: RecordOutcome::Unfinished, count }
                 }

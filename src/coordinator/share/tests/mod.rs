@@ -8,7 +8,7 @@ use std::ops::Range;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ketcd_base::types::{Millis, TopicId, TopicName};
+use ketcd_base::types::{Millis, Moment, TopicId, TopicName};
 use ketcd_config::{DeliveryRules, ShareConfig};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use ketcd_protocol::error::ErrorCode;
@@ -36,7 +36,7 @@ fn rules() -> DeliveryRules {
 }
 
 fn step(holder: u64, now_ms: Millis) -> Step {
-    Step { holder: LockOwner(holder), now_ms, rules: rules() }
+    Step { holder: LockOwner(holder), now: Moment::BOOT.plus_ms(now_ms), rules: rules() }
 }
 
 /// What the broker does for a fetch.
@@ -217,7 +217,7 @@ fn renewed_lock_lasts_from_its_renewal() {
     let log = [records(0..2)];
     fetch_all(&mut core, &step(1, 0), &log);
     assert_eq!(acknowledge(&mut core, &step(1, 29_999), 0..1, &[RENEW]), ErrorCode::None);
-    assert_eq!((core.version(), core.next_expiry_ms()), (0, Some(30_000)));
+    assert_eq!((core.version(), core.next_expiry()), (0, Some(Moment::from_secs(30))));
     assert_eq!(fetch_all(&mut core, &step(2, 59_998), &log), [(1..2, 2)]);
     assert_eq!(fetch_all(&mut core, &step(2, 59_999), &log), [(0..1, 2)]);
 }
@@ -262,8 +262,8 @@ fn pause_doubles_up_to_its_bound_and_other_records_go_on_beyond_the_limit_of_loc
     }
     for (deliveries, now_ms) in (2..).zip([100, 300, 600, 900]) {
         assert_eq!(
-            (core.next_expiry_ms(), fetch_all(&mut core, &at(now_ms - 1), &log)),
-            (Some(now_ms), vec![])
+            (core.next_expiry(), fetch_all(&mut core, &at(now_ms - 1), &log)),
+            (Some(Moment::BOOT.plus_ms(now_ms)), vec![])
         );
         assert_eq!(fetch_all(&mut core, &at(now_ms), &log), [(0..1, deliveries)]);
         acknowledge(&mut core, &at(now_ms), 0..1, &[RELEASE]);

@@ -7,6 +7,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ketcd_base::types::Moment;
 use proptest::prelude::*;
 
 use super::*;
@@ -261,7 +262,10 @@ impl World {
     ) -> T {
         let core = &mut self.leaders[leader].core;
         let before = core.version();
-        let taken = take(core, &Step { holder: LockOwner(member), now_ms: self.now_ms, rules: self.rules });
+        let taken = take(
+            core,
+            &Step { holder: LockOwner(member), now: Moment::BOOT.plus_ms(self.now_ms), rules: self.rules },
+        );
         if core.version() != before {
             self.writes.push(Write { leader, version: core.version(), progress: core.progress().clone() });
         }

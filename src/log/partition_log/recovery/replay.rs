@@ -275,7 +275,7 @@ fn load_snapshot(log: &Log, on_disk: &DirectoryFiles, rows: &Rows, end: i64) -> 
         log_dir.volume.sync_directory(&log.directory())?;
     }
 
-    log.list.set_points(points, log.recovery_point().get(), log_dir.clock.elapsed());
+    log.list.set_points(points, log.recovery_point().get(), log_dir.clock.moment());
     Ok(loaded.unwrap_or_default())
 }
 

@@ -12,6 +12,8 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use ketcd_base::types::Moment;
+
 /// A log is synced when a point is this old. By then Linux has written the point's files and most of the
 /// records before the point, so the sync is cheap.
 const SYNC_AFTER: Duration = Duration::from_secs(60);
@@ -33,12 +35,12 @@ pub(super) struct KeptPoints {
 #[derive(Debug, Clone, Copy)]
 struct Waiting {
     offset: i64,
-    since: Duration,
+    since: Moment,
 }
 
 impl KeptPoints {
     /// Creates the points of a log that was just opened or truncated, and has snapshots at `offsets`.
-    pub fn new(offsets: BTreeSet<i64>, recovery_point: i64, now: Duration) -> Self {
+    pub fn new(offsets: BTreeSet<i64>, recovery_point: i64, now: Moment) -> Self {
         let synced = offsets.range(..=recovery_point).next_back().copied();
         let unsynced = offsets.last().filter(|newest| **newest > recovery_point);
         let waiting = unsynced.map(|&offset| Waiting { offset, since: now });
@@ -53,7 +55,7 @@ impl KeptPoints {
         self.offsets.contains(&offset)
     }
 
-    pub fn add(&mut self, offset: i64, now: Duration) {
+    pub fn add(&mut self, offset: i64, now: Moment) {
         self.offsets.insert(offset);
         self.waiting.get_or_insert(Waiting { offset, since: now });
     }
@@ -75,7 +77,7 @@ impl KeptPoints {
 
     /// Returns the offset up to which the log must be synced now, or `None` if no point has waited long
     /// enough.
-    pub fn take_due_sync(&mut self, now: Duration) -> Option<i64> {
+    pub fn take_due_sync(&mut self, now: Moment) -> Option<i64> {
         let due = self.waiting.take_if(|waiting| now >= waiting.since + SYNC_AFTER)?;
         let [_, last] = self.synced;
         self.synced = [last, Some(due.offset)];
@@ -96,7 +98,7 @@ mod tests {
         let mut points = KeptPoints::default();
         let mut syncs = 0;
         for second in 1..600 {
-            let now = Duration::from_secs(second);
+            let now = Moment::from_secs(second);
             let end = second as i64 * 100;
             points.add(end, now);
             points.take_outdated(0, end - 50);
@@ -112,13 +114,13 @@ mod tests {
     #[test]
     fn last_point_of_a_burst_stays_until_a_later_one_is_synced() {
         let mut points = KeptPoints::default();
-        (1..=100).for_each(|end| points.add(end, Duration::ZERO));
+        (1..=100).for_each(|end| points.add(end, Moment::BOOT));
         assert_eq!(
-            [1, 2, 3].map(|times| points.take_due_sync(SYNC_AFTER * times)),
+            [1, 2, 3].map(|times| points.take_due_sync(Moment::after_boot(SYNC_AFTER * times))),
             [Some(100), Some(100), None]
         );
 
-        points.add(101, SYNC_AFTER * 4);
+        points.add(101, Moment::after_boot(SYNC_AFTER * 4));
         points.take_outdated(0, 101);
         assert!(points.contains(100));
     }
@@ -127,7 +129,7 @@ mod tests {
     fn points_are_limited_while_the_high_watermark_stands_still() {
         let mut points = KeptPoints::default();
         for end in 1..1000 {
-            points.add(end, Duration::ZERO);
+            points.add(end, Moment::BOOT);
             points.take_outdated(0, 1);
         }
         assert_eq!(points.len(), UNCOMMITTED_MAX + 1);

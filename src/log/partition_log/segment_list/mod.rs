@@ -27,10 +27,10 @@ mod tests;
 use std::collections::BTreeSet;
 use std::io;
 use std::sync::Arc;
-use std::time::Duration;
 
 use ketcd_base::sys::DataFile;
 use ketcd_base::sys::volume::is_full;
+use ketcd_base::types::Moment;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use parking_lot::{MappedMutexGuard, Mutex, MutexGuard};
 
@@ -206,7 +206,7 @@ impl SegmentList {
 
     /// Replaces the points by those at `offsets`, whose snapshots a log has found after it was opened or
     /// truncated.
-    pub fn set_points(&self, offsets: BTreeSet<i64>, recovery_point: i64, now: Duration) {
+    pub fn set_points(&self, offsets: BTreeSet<i64>, recovery_point: i64, now: Moment) {
         self.lock().points = KeptPoints::new(offsets, recovery_point, now);
     }
 
@@ -222,7 +222,7 @@ impl SegmentList {
         location: &Location,
         offset: i64,
         row: Option<&Row>,
-        now: Duration,
+        now: Moment,
     ) -> io::Result<()> {
         let mut state = self.lock();
         state.points.add(offset, now);
@@ -249,7 +249,7 @@ impl SegmentList {
 
     /// Returns the offset up to which the log must be synced now, so that a recent point counts after a power
     /// failure. Never waits: while another thread writes the file, a later call returns the offset.
-    pub fn take_due_sync(&self, now: Duration) -> Option<i64> {
+    pub fn take_due_sync(&self, now: Moment) -> Option<i64> {
         self.state.try_lock()?.as_mut()?.points.take_due_sync(now)
     }
 }

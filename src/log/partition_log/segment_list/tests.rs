@@ -87,7 +87,7 @@ fn long_list_is_shortened_to_the_last_row_and_the_rows_of_points() {
     let (_root, location) = Location::temporary();
     let segments = [Arc::new(Segment::sealed(0, 100, 100))];
     let list = list_with_rows(&location, 1..=10);
-    list.set_points([5].into(), 0, Duration::ZERO);
+    list.set_points([5].into(), 0, Moment::BOOT);
     list.shorten(&location, &segments).unwrap();
     assert_eq!(stored(&location).0.len(), 10);
 
@@ -104,7 +104,7 @@ fn old_point_loses_its_snapshot_unless_a_segment_begins_there() {
     let offsets = [10, 20, 30, 40];
     for offset in offsets {
         location.volume.write_rebuildable(&snapshot(offset), b"producers").unwrap();
-        list.add_point(&location, offset, None, Duration::ZERO).unwrap();
+        list.add_point(&location, offset, None, Moment::BOOT).unwrap();
     }
 
     let segments = [Segment::sealed(0, 30, 30), Segment::sealed(30, 10, 40)].map(Arc::new);

@@ -2,11 +2,11 @@
 //! if it need not wait for the disk, and otherwise on a storage thread.
 
 use std::sync::Arc;
-use std::sync::atomic::Ordering;
+use std::time::Duration;
 
 use ketcd_base::debug;
 use ketcd_base::sys::host::writes_wait_for_disk;
-use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Producer};
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Millis, Moment, Producer};
 use ketcd_config::TopicConfig;
 use ketcd_protocol::records::batch::ProducedBatch;
 
@@ -21,7 +21,7 @@ use crate::partition_log::writer_queue::{WriterGuard, WriterState, Writing};
 use crate::segment::step;
 
 /// After Linux has delayed a write, the log's writes run on a storage thread for this long.
-const AFTER_DELAY_MS: Millis = 1000;
+const AFTER_DELAY: Duration = Duration::from_secs(1);
 /// Only the extension of a segment beyond this size checks whether Linux delays writes. Smaller segments are
 /// extended too often for that check.
 const LARGE_BYTES: u32 = 16 << 20;
@@ -179,14 +179,13 @@ impl Log {
     /// Sends the log's writes to storage threads for a while, because Linux delays them or soon will. A
     /// delayed write would stall a thread that serves connections.
     pub(crate) fn note_delayed_writes(&self) {
-        let until = self.log_dir().clock.elapsed_ms().saturating_add(AFTER_DELAY_MS);
-        self.writes.delayed_until_ms.store(until, Ordering::Relaxed);
+        self.writes.delayed_until.set(self.log_dir().clock.moment() + AFTER_DELAY);
     }
 
-    /// Whether [`Log::note_delayed_writes`] was called within the last [`AFTER_DELAY_MS`].
+    /// Whether [`Log::note_delayed_writes`] was called within the last [`AFTER_DELAY`].
     pub(crate) fn are_writes_delayed(&self) -> bool {
-        let until = self.writes.delayed_until_ms.load(Ordering::Relaxed);
-        until > 0 && self.log_dir().clock.elapsed_ms() < until
+        let until = self.writes.delayed_until.get();
+        until > Moment::BOOT && self.log_dir().clock.moment() < until
     }
 
     /// Whether an append must now wait for a sync, as in Kafka's `UnifiedLog.append`. The answer stays true

@@ -51,7 +51,7 @@ impl Point {
             .write_unless_full(&location.path(SegmentFile::Snapshot, self.offset), &self.snapshot)?;
 
         let row = if has_indexes { self.row.as_ref() } else { None };
-        let added = log.list.add_point(&location, self.offset, row, log.log_dir().clock.elapsed());
+        let added = log.list.add_point(&location, self.offset, row, log.log_dir().clock.moment());
 
         // Old snapshots are removed even after an error: they must not pile up while the list cannot be
         // written.
@@ -191,7 +191,7 @@ impl Log {
 
     /// Whether the caller should sync the log now, so that a recent point counts after a power failure.
     pub(crate) fn take_due_point_sync(&self) -> bool {
-        let due = self.list.take_due_sync(self.log_dir().clock.elapsed());
+        let due = self.list.take_due_sync(self.log_dir().clock.moment());
         due.is_some_and(|offset| offset > self.recovery_point().get())
     }
 }

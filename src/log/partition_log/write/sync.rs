@@ -5,7 +5,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, AtomicUsize, Ordering};
 
 use ketcd_base::sys::DataFile;
-use ketcd_base::types::{MaybeFuture, Millis, Offset};
+use ketcd_base::types::{MaybeFuture, Millis, Moment, Offset};
 use parking_lot::{Mutex, MutexGuard};
 use tokio::sync::oneshot;
 
@@ -45,9 +45,8 @@ struct SyncQueue {
     running: bool,
     /// Whether a caller has asked for a sync since the last one began.
     is_wanted: bool,
-    /// The time at which housekeeping first found unsynced bytes, on the scale of
-    /// [`ketcd_base::types::Clock::elapsed_ms`].
-    unsynced_since_ms: Option<Millis>,
+    /// The time at which housekeeping first found unsynced bytes.
+    unsynced_since: Option<Moment>,
     waiters: Vec<oneshot::Sender<Result<(), Unusable>>>,
 }
 
@@ -67,12 +66,12 @@ impl Log {
     /// Whether unsynced bytes have waited for `flush_ms` or longer (`flush.ms`). Call it only while the log
     /// has such bytes. The wait counts from the first call, and begins again after a call has returned true.
     pub(crate) fn unsynced_for(&self, flush_ms: Millis) -> bool {
-        let now = self.log_dir().clock.elapsed_ms();
+        let now = self.log_dir().clock.moment();
         let mut queue = self.syncs.queue.lock();
-        let since = *queue.unsynced_since_ms.get_or_insert(now);
-        let is_due = now.saturating_sub(since) >= flush_ms;
+        let since = *queue.unsynced_since.get_or_insert(now);
+        let is_due = now >= since.plus_ms(flush_ms);
         if is_due {
-            queue.unsynced_since_ms = None;
+            queue.unsynced_since = None;
         }
         is_due
     }

@@ -2,7 +2,7 @@
 
 use super::{NOW, elr_of, fetch, isr_of, two_of_three};
 use crate::leader::*;
-use crate::testing::{LAG_MAX, World, at, guarded, id, ids, secs};
+use crate::testing::{LAG_MAX, World, at, guarded, id, ids};
 
 /// Covers scenario N8 of the simulation.
 #[test]
@@ -88,21 +88,21 @@ fn stopping_broker_leaves_isr_and_cannot_join_again() {
 fn lagging_follower_leaves_isr_after_lag_time_and_not_before() {
     let (world, mut leader) = two_of_three();
     leader.appended(at(20));
-    fetch(&world, &mut leader, 2, 11, secs(20));
-    assert_eq!(world.wants(&leader, secs(31)), None, "it had all records at second 1");
-    let change = world.wants(&leader, secs(32)).unwrap();
+    fetch(&world, &mut leader, 2, 11, Moment::from_secs(20));
+    assert_eq!(world.wants(&leader, Moment::from_secs(31)), None, "it had all records at second 1");
+    let change = world.wants(&leader, Moment::from_secs(32)).unwrap();
     assert_eq!((isr_of(&change), elr_of(&change)), (vec![1], vec![]));
     // At second 33, the follower has all records that the leader had at second 20.
-    fetch(&world, &mut leader, 2, 20, secs(33));
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(33));
     leader.appended(at(30));
-    assert_eq!(world.wants(&leader, secs(63)), None);
-    assert!(world.wants(&leader, secs(64)).is_some());
+    assert_eq!(world.wants(&leader, Moment::from_secs(63)), None);
+    assert!(world.wants(&leader, Moment::from_secs(64)).is_some());
 }
 
 #[test]
 fn follower_does_not_lag_if_nothing_is_produced() {
     let (world, leader) = two_of_three();
-    assert_eq!(world.wants(&leader, secs(500)), None);
+    assert_eq!(world.wants(&leader, Moment::from_secs(500)), None);
 }
 
 #[test]
@@ -110,10 +110,10 @@ fn former_member_must_fetch_again_before_it_joins_isr() {
     guarded(&[Mutation::L5NotThisEpoch], || {
         let (mut world, mut leader) = two_of_three();
         leader.appended(at(20));
-        world.changes(&mut leader, 1, secs(32));
-        assert_eq!((ids(&world.state().isr), world.wants(&leader, secs(32))), (vec![1], None));
-        fetch(&world, &mut leader, 2, 20, secs(33));
-        assert_eq!(isr_of(&world.wants(&leader, secs(33)).unwrap()), [1, 2]);
+        world.changes(&mut leader, 1, Moment::from_secs(32));
+        assert_eq!((ids(&world.state().isr), world.wants(&leader, Moment::from_secs(32))), (vec![1], None));
+        fetch(&world, &mut leader, 2, 20, Moment::from_secs(33));
+        assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(33)).unwrap()), [1, 2]);
     });
 }
 
@@ -121,8 +121,8 @@ fn former_member_must_fetch_again_before_it_joins_isr() {
 fn member_that_never_fetches_leaves_isr_one_lag_time_after_epoch_start() {
     let world = World::new(&[1, 2]);
     let leader = world.leader(1, 1, 10, 5);
-    assert_eq!(world.wants(&leader, secs(30)), None);
-    assert_eq!(isr_of(&world.wants(&leader, secs(31)).unwrap()), [1]);
+    assert_eq!(world.wants(&leader, Moment::from_secs(30)), None);
+    assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(31)).unwrap()), [1]);
 }
 
 #[test]
@@ -131,14 +131,14 @@ fn new_member_far_behind_leader_has_full_lag_time() {
     let mut world = world;
     let mut leader = world.leader(1, 1, 10, 10);
     leader.appended(at(90));
-    fetch(&world, &mut leader, 2, 20, secs(40));
-    leader.advance(secs(40));
-    fetch(&world, &mut leader, 2, 90, secs(50));
-    fetch(&world, &mut leader, 3, 20, secs(50));
-    assert_eq!(isr_of(&world.wants(&leader, secs(50)).unwrap()), [1, 2, 3]);
-    world.changes(&mut leader, 1, secs(50));
-    assert_eq!(world.wants(&leader, secs(80)), None);
-    assert_eq!(isr_of(&world.wants(&leader, secs(81)).unwrap()), [1, 2]);
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(40));
+    leader.advance(Moment::from_secs(40));
+    fetch(&world, &mut leader, 2, 90, Moment::from_secs(50));
+    fetch(&world, &mut leader, 3, 20, Moment::from_secs(50));
+    assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(50)).unwrap()), [1, 2, 3]);
+    world.changes(&mut leader, 1, Moment::from_secs(50));
+    assert_eq!(world.wants(&leader, Moment::from_secs(80)), None);
+    assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(81)).unwrap()), [1, 2]);
 }
 
 #[test]
@@ -147,7 +147,7 @@ fn leader_does_not_remove_itself_from_isr() {
         let mut world = World::new(&[1, 2]);
         world.flags(1, true, true);
         let leader = world.leader(1, 1, 10, 5);
-        assert_eq!(isr_of(&world.wants(&leader, secs(99)).unwrap()), [1]);
+        assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(99)).unwrap()), [1]);
     });
 }
 
@@ -156,8 +156,8 @@ fn isr_change_compares_leader_registration_and_every_kept_entry() {
     guarded(&[Mutation::E10NoIntact], || {
         let mut world = World::with(&[1, 2, 3], |_| {});
         let mut leader = world.leader(1, 3, 10, 5);
-        fetch(&world, &mut leader, 2, 10, secs(40));
-        let change = world.wants(&leader, secs(40)).unwrap();
+        fetch(&world, &mut leader, 2, 10, Moment::from_secs(40));
+        let change = world.wants(&leader, Moment::from_secs(40)).unwrap();
         assert_eq!((isr_of(&change), elr_of(&change)), (vec![1, 2], vec![3]));
         assert!(world.takes(&change));
         assert!(world.takes_after(&change, |world| world.restarts(2, true)), "harmless");
@@ -213,7 +213,7 @@ fn followers_have_time_to_fetch_first_append_after_a_rest() {
     let mut leader = world.leader(1, 1, 10, 10);
     fetch(&world, &mut leader, 2, 10, NOW);
     fetch(&world, &mut leader, 3, 10, NOW);
-    let appended_at = secs(1_000);
+    let appended_at = Moment::from_secs(1_000);
     leader.end_idle(appended_at);
     leader.appended(at(11));
     assert_eq!(world.wants(&leader, appended_at + LAG_MAX / 4), None);

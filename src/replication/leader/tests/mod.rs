@@ -6,12 +6,12 @@ use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::txn::partitions::PartitionChange;
 
 use super::*;
-use crate::testing::{World, at, entry, guarded, id, ids, rules, secs, topic, unknown};
+use crate::testing::{World, at, entry, guarded, id, ids, rules, topic, unknown};
 
-pub(super) const NOW: Duration = Duration::from_secs(1);
+pub(super) const NOW: Moment = Moment::from_secs(1);
 
 /// Lets the follower `raw` fetch from `log_end` with its current broker epoch.
-pub(super) fn fetch(world: &World, leader: &mut Leader, raw: i32, log_end: i64, now: Duration) {
+pub(super) fn fetch(world: &World, leader: &mut Leader, raw: i32, log_end: i64, now: Moment) {
     assert_eq!(leader.fetched(world.me(raw), at(log_end), now), Ok(true));
 }
 
@@ -228,14 +228,14 @@ fn proposed_member_counts_at_once() {
     assert_eq!(isr_of(&change), [1, 2, 3]);
     leader.sent(&change);
     leader.appended(at(20));
-    fetch(&world, &mut leader, 2, 20, secs(100));
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(100));
     assert_eq!(
-        leader.advance(secs(100)),
+        leader.advance(Moment::from_secs(100)),
         at(10),
         "a pending addition holds the high watermark back without a time limit"
     );
     leader.outcome(change.read, &PartitionOutcome::Rejected);
-    assert_eq!(leader.advance(secs(100)), at(20));
+    assert_eq!(leader.advance(Moment::from_secs(100)), at(20));
 }
 
 #[test]
@@ -268,8 +268,8 @@ fn late_outcome_is_not_applied_to_next_change() {
     let again = world.wants(&leader, NOW).unwrap();
     leader.sent(&again);
     leader.appended(at(20));
-    fetch(&world, &mut leader, 2, 20, secs(100));
-    assert_eq!(leader.advance(secs(100)), at(10), "the addition counts");
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(100));
+    assert_eq!(leader.advance(Moment::from_secs(100)), at(10), "the addition counts");
 }
 
 #[test]
@@ -292,8 +292,8 @@ fn outcome_from_before_an_interruption_is_not_applied_to_next_change() {
     leader.sent(&next);
     leader.outcome(first.read, &PartitionOutcome::Rejected);
     leader.appended(at(20));
-    fetch(&world, &mut leader, 2, 20, secs(100));
-    assert_eq!(leader.advance(secs(100)), at(10), "the addition counts");
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(100));
+    assert_eq!(leader.advance(Moment::from_secs(100)), at(10), "the addition counts");
 }
 
 // Covers scenario N16 of the simulation (KAFKA-15021).
@@ -302,26 +302,30 @@ fn caught_up_follower_that_may_join_holds_high_watermark_back_until_lag_time() {
     let (world, mut leader) = two_of_three();
     fetch(&world, &mut leader, 3, 10, NOW);
     leader.appended(at(20));
-    fetch(&world, &mut leader, 2, 20, secs(2));
-    assert_eq!(leader.advance(secs(2)), at(10));
-    assert_eq!(leader.advance(secs(31)), at(10));
-    assert_eq!(leader.advance(secs(32)), at(20), "it does not keep up");
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(2));
+    assert_eq!(leader.advance(Moment::from_secs(2)), at(10));
+    assert_eq!(leader.advance(Moment::from_secs(31)), at(10));
+    assert_eq!(leader.advance(Moment::from_secs(32)), at(20), "it does not keep up");
 }
 
 #[test]
 fn follower_that_keeps_up_can_join_although_high_watermark_moves() {
     let world = World::with(&[1, 2], |state| state.isr.truncate(1));
     let mut leader = world.leader(1, 1, 10, 10);
-    fetch(&world, &mut leader, 2, 0, secs(1));
+    fetch(&world, &mut leader, 2, 0, Moment::from_secs(1));
     leader.appended(at(20));
-    assert_eq!(leader.advance(secs(1)), at(20), "it never had everything");
-    fetch(&world, &mut leader, 2, 10, secs(2));
+    assert_eq!(leader.advance(Moment::from_secs(1)), at(20), "it never had everything");
+    fetch(&world, &mut leader, 2, 10, Moment::from_secs(2));
     leader.appended(at(30));
-    assert_eq!(leader.advance(secs(2)), at(20), "it has all records of second 1, when the log ended at 10");
-    fetch(&world, &mut leader, 2, 20, secs(3));
+    assert_eq!(
+        leader.advance(Moment::from_secs(2)),
+        at(20),
+        "it has all records of second 1, when the log ended at 10"
+    );
+    fetch(&world, &mut leader, 2, 20, Moment::from_secs(3));
     leader.appended(at(40));
-    assert_eq!(leader.advance(secs(3)), at(20));
-    assert_eq!(isr_of(&world.wants(&leader, secs(3)).unwrap()), [1, 2]);
+    assert_eq!(leader.advance(Moment::from_secs(3)), at(20));
+    assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(3)).unwrap()), [1, 2]);
 }
 
 #[test]
@@ -367,15 +371,19 @@ fn unknown_outcome_is_not_treated_as_rejection() {
         leader.sent(&add);
         leader.outcome(add.read, &unknown());
         // An unchanged partition record does not prove that the change has failed.
-        world.show(&mut leader, 1, secs(50));
+        world.show(&mut leader, 1, Moment::from_secs(50));
         leader.appended(at(20));
-        assert_eq!(leader.advance(secs(50)), at(10), "the follower may join the ISR at any moment");
+        assert_eq!(
+            leader.advance(Moment::from_secs(50)),
+            at(10),
+            "the follower may join the ISR at any moment"
+        );
         // etcd commits the delayed write.
         assert_ne!(world.submit(&add), PartitionOutcome::Rejected);
-        assert_eq!(leader.advance(secs(50)), at(10));
-        world.show(&mut leader, 1, secs(50));
-        fetch(&world, &mut leader, 2, 20, secs(50));
-        assert_eq!(leader.advance(secs(50)), at(20));
+        assert_eq!(leader.advance(Moment::from_secs(50)), at(10));
+        world.show(&mut leader, 1, Moment::from_secs(50));
+        fetch(&world, &mut leader, 2, 20, Moment::from_secs(50));
+        assert_eq!(leader.advance(Moment::from_secs(50)), at(20));
     });
 }
 
@@ -397,23 +405,23 @@ fn leader_settles_unknown_outcome_by_rewriting_record() {
     for outcome in [PartitionOutcome::Rejected, unknown()] {
         leader.outcome(end.read, &outcome);
         leader.appended(at(20));
-        assert_eq!(leader.advance(secs(50)), at(10));
-        assert_eq!(isr_of(&world.wants(&leader, secs(50)).unwrap()), [1]);
+        assert_eq!(leader.advance(Moment::from_secs(50)), at(10));
+        assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(50)).unwrap()), [1]);
         leader.sent(&end);
     }
     let outcome = world.submit(&end);
     assert!(matches!(outcome, PartitionOutcome::Written(_)));
     assert_eq!(world.submit(&add), PartitionOutcome::Rejected, "it can no longer be committed");
     leader.outcome(end.read, &outcome);
-    world.show(&mut leader, 1, secs(50));
-    assert_eq!(leader.advance(secs(50)), at(20));
+    world.show(&mut leader, 1, Moment::from_secs(50));
+    assert_eq!(leader.advance(Moment::from_secs(50)), at(20));
 }
 
 #[test]
 fn unknown_outcome_without_a_record_is_settled_although_topic_changed() {
     let mut world = World::new(&[1, 2]);
     let mut leader = world.leader(1, 1, 10, 5);
-    let shrink = world.wants(&leader, secs(31)).unwrap();
+    let shrink = world.wants(&leader, Moment::from_secs(31)).unwrap();
     assert_eq!(shrink.read.get(), 0);
     leader.sent(&shrink);
     leader.outcome(shrink.read, &unknown());
@@ -423,22 +431,22 @@ fn unknown_outcome_without_a_record_is_settled_although_topic_changed() {
     let revision = world.revision;
     Arc::make_mut(world.image.topics.get_mut(&topic()).unwrap()).mod_revision = revision;
     assert!(!world.takes(&shrink));
-    world.show(&mut leader, 1, secs(31));
-    assert!(matches!(world.changes(&mut leader, 1, secs(31)), PartitionOutcome::Written(_)));
-    assert_eq!(isr_of(&world.wants(&leader, secs(31)).unwrap()), [1]);
+    world.show(&mut leader, 1, Moment::from_secs(31));
+    assert!(matches!(world.changes(&mut leader, 1, Moment::from_secs(31)), PartitionOutcome::Written(_)));
+    assert_eq!(isr_of(&world.wants(&leader, Moment::from_secs(31)).unwrap()), [1]);
 }
 
 #[test]
 fn unknown_outcome_is_settled_although_a_member_lost_data_meanwhile() {
     let mut world = World::new(&[1, 2, 3]);
     let mut leader = world.leader(1, 1, 10, 5);
-    fetch(&world, &mut leader, 2, 10, secs(20));
-    let shrink = world.wants(&leader, secs(31)).unwrap();
+    fetch(&world, &mut leader, 2, 10, Moment::from_secs(20));
+    let shrink = world.wants(&leader, Moment::from_secs(31)).unwrap();
     leader.sent(&shrink);
     leader.outcome(shrink.read, &unknown());
     world.restarts(2, false);
-    world.show(&mut leader, 1, secs(31));
-    assert!(matches!(world.changes(&mut leader, 1, secs(31)), PartitionOutcome::Written(_)));
+    world.show(&mut leader, 1, Moment::from_secs(31));
+    assert!(matches!(world.changes(&mut leader, 1, Moment::from_secs(31)), PartitionOutcome::Written(_)));
 }
 
 #[test]
@@ -446,14 +454,14 @@ fn member_that_leaves_small_isr_stays_in_elr_until_isr_is_large_enough() {
     guarded(&[Mutation::U2NoElr, Mutation::U2NoClear], || {
         let mut world = World::new(&[1, 2, 3]);
         let mut leader = world.leader(1, 2, 10, 5);
-        fetch(&world, &mut leader, 2, 10, secs(20));
-        world.changes(&mut leader, 2, secs(31));
+        fetch(&world, &mut leader, 2, 10, Moment::from_secs(20));
+        world.changes(&mut leader, 2, Moment::from_secs(31));
         assert_eq!((ids(&world.state().isr), ids(&world.state().elr)), (vec![1, 2], vec![]));
         leader.appended(at(20));
-        world.changes(&mut leader, 2, secs(51));
+        world.changes(&mut leader, 2, Moment::from_secs(51));
         assert_eq!((ids(&world.state().isr), ids(&world.state().elr)), (vec![1], vec![2]));
-        fetch(&world, &mut leader, 3, 10, secs(52));
-        world.changes(&mut leader, 2, secs(52));
+        fetch(&world, &mut leader, 3, 10, Moment::from_secs(52));
+        world.changes(&mut leader, 2, Moment::from_secs(52));
         assert_eq!((ids(&world.state().isr), ids(&world.state().elr)), (vec![1, 3], vec![]));
     });
 }

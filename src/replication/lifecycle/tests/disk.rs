@@ -1,6 +1,6 @@
 use super::*;
 
-const LATER: Action = Action::WakeAt(secs(101));
+const LATER: Action = Action::WakeAt(Moment::from_secs(101));
 
 #[test]
 fn failing_replica_goes_offline_only_if_another_one_can_take_over() {
@@ -47,7 +47,10 @@ fn failed_operation_is_repeated_with_one_timer_until_it_succeeds() {
     let mut life = Life::hosted();
     assert_eq!(life.step(Event::Observed(failed), NOW), [repeat(), LATER]);
     assert_eq!(life.step(Event::Observed(failed), NOW + PACE / 2), [repeat()]);
-    assert_eq!(life.step(Event::Observed(failed), secs(101)), [repeat(), Action::WakeAt(secs(102))]);
-    assert_eq!(life.step(Event::Observed(works), secs(102)), []);
+    assert_eq!(
+        life.step(Event::Observed(failed), Moment::from_secs(101)),
+        [repeat(), Action::WakeAt(Moment::from_secs(102))]
+    );
+    assert_eq!(life.step(Event::Observed(works), Moment::from_secs(102)), []);
     assert!(life.can_be_forgotten());
 }

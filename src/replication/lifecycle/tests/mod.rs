@@ -6,10 +6,10 @@ mod removal;
 mod repair;
 
 use super::*;
-use crate::testing::{World, id, secs, topic};
+use crate::testing::{World, id, topic};
 
 const ME: i32 = 2;
-const NOW: Duration = secs(100);
+const NOW: Moment = Moment::from_secs(100);
 
 /// A replica that follows, and has no fault.
 fn condition<'a>(world: &'a World, config: &'a TopicConfig) -> Condition<'a> {

@@ -5,7 +5,7 @@ use super::*;
 
 type Edit = fn(&mut PartitionImage);
 
-const AGAIN: Action = Action::OpenAgainAt(secs(105));
+const AGAIN: Action = Action::OpenAgainAt(Moment::from_secs(105));
 
 /// The circumstances in which a log is opened.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

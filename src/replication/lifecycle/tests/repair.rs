@@ -7,7 +7,7 @@ use super::*;
 use crate::lifecycle::repair_steps::Cause;
 use crate::testing::at;
 
-const LATER: Action = Action::WakeAt(secs(101));
+const LATER: Action = Action::WakeAt(Moment::from_secs(101));
 
 fn fault(cause: Cause, from: i64) -> Fault {
     Fault { cause, from: at(from) }
@@ -34,7 +34,7 @@ struct Case {
     stage: Option<Stage>,
     reaches_etcd: bool,
     min_insync_replicas: usize,
-    now: Duration,
+    now: Moment,
 }
 
 impl Case {

@@ -35,13 +35,13 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str, count: 
         members.push(tokio::spawn(member.run(Arc::clone(&ready), synced.clone(), leaves)));
     }
     ready.wait().await;
-    let begun = clock.elapsed();
+    let begun = clock.moment();
     until_synced(&mut settled, count).await;
-    let start_ms = ms(clock.elapsed() - begun);
-    let begun = clock.elapsed();
+    let start_ms = ms(clock.moment() - begun);
+    let begun = clock.moment();
     leave.send_replace(true);
     until_synced(&mut settled, count - 1).await;
-    let leave_ms = ms(clock.elapsed() - begun);
+    let leave_ms = ms(clock.moment() - begun);
     for member in members {
         member.abort();
     }
@@ -53,13 +53,13 @@ pub async fn start_and_leave(broker: &Broker, clock: &Clock, name: &str, count: 
 pub async fn lone(clock: &Clock) -> f64 {
     let data = crate::directory();
     let mut broker = start_broker(data.path(), &[]);
-    let begun = clock.elapsed();
+    let begun = clock.moment();
     let mut peer = broker.peer().await;
     find_coordinator(&mut peer).await;
     let mut member = Member { peer, group: "lone".to_owned(), id: StrBytes::default() };
     let joined = member.join().await;
     assert!(member.sync(&joined).await, "there is no other member");
-    let elapsed = ms(clock.elapsed() - begun);
+    let elapsed = ms(clock.moment() - begun);
     broker.stop();
     elapsed
 }

@@ -38,13 +38,13 @@ pub async fn start_and_leave(
     }
     let mut owned = vec![0; count];
     ready.wait().await;
-    let begun = clock.elapsed();
+    let begun = clock.moment();
     until_even(&mut owned_counts, &mut owned, partitions, count).await;
-    let start_ms = ms(clock.elapsed() - begun);
-    let begun = clock.elapsed();
+    let start_ms = ms(clock.moment() - begun);
+    let begun = clock.moment();
     leave.send_replace(true);
     until_even(&mut owned_counts, &mut owned, partitions, count - 1).await;
-    let leave_ms = ms(clock.elapsed() - begun);
+    let leave_ms = ms(clock.moment() - begun);
     for member in members {
         member.abort();
     }

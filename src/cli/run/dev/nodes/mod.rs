@@ -66,7 +66,7 @@ impl NodeProcess<'_> {
 
 /// Runs a cluster of `count` nodes until the supervisor stops it.
 pub async fn run(mut args: DevArgs, count: u8, supervisor: &mut Supervisor) -> Outcome {
-    let begun = Clock::system().elapsed();
+    let begun = Clock::system().moment();
     let data = data_directory(args.data.as_deref())?;
     args.data = Some(data.clone());
     store::add_settings(&mut args)?;
@@ -110,7 +110,7 @@ pub async fn run(mut args: DevArgs, count: u8, supervisor: &mut Supervisor) -> O
             }
         }
 
-        let seconds = (Clock::system().elapsed() - begun).as_secs_f64();
+        let seconds = (Clock::system().moment() - begun).as_secs_f64();
         let screen =
             screen(&plan, &nodes, config.broker().store.url.as_deref(), args.ephemeral, reused, seconds);
         let ready = Ready::new(nodes.iter().map(NodeProcess::as_ready).collect(), data);
@@ -179,7 +179,7 @@ async fn start_all<'a>(plan: &'a Plan, args: &DevArgs, nodes: &mut Vec<NodeProce
     }
 
     let clock = Clock::system();
-    let until = clock.elapsed() + START_TIMEOUT;
+    let until = clock.moment() + START_TIMEOUT;
     loop {
         for node in nodes.iter_mut() {
             if let Some(ended) = node.child.ended().ok().flatten() {
@@ -189,7 +189,7 @@ async fn start_all<'a>(plan: &'a Plan, args: &DevArgs, nodes: &mut Vec<NodeProce
         if is_formed(plan).await {
             return Ok(());
         }
-        if clock.elapsed() >= until {
+        if clock.moment() >= until {
             let last = plan.nodes.last().ok_or_else(|| Error::failure("no nodes"))?;
             return Err(did_not_start(last, "or another node did not join the others in time"));
         }
@@ -278,11 +278,11 @@ async fn watch(nodes: &mut Vec<NodeProcess<'_>>) -> Outcome {
 /// clean stop.
 async fn stop_all(nodes: &mut [NodeProcess<'_>], is_ephemeral: bool) {
     let clock = Clock::system();
-    let until = clock.elapsed() + STOP_TIMEOUT;
+    let until = clock.moment() + STOP_TIMEOUT;
     let stop = if is_ephemeral { Child::kill } else { Child::terminate };
     nodes.iter_mut().for_each(|node| stop(&mut node.child));
     while nodes.iter_mut().any(|node| matches!(node.child.ended(), Ok(None))) {
-        if clock.elapsed() >= until {
+        if clock.moment() >= until {
             warn!("nodes did not stop in {} s and are killed", STOP_TIMEOUT.as_secs());
             nodes.iter_mut().for_each(|node| node.child.kill());
         }

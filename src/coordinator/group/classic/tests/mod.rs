@@ -6,7 +6,7 @@ mod model;
 
 use std::collections::BTreeSet;
 
-use ketcd_base::types::LeaderEpoch;
+use ketcd_base::types::{LeaderEpoch, Moment};
 use ketcd_config::GroupConfig;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
@@ -46,7 +46,7 @@ impl Crowd {
     }
 
     fn at(&mut self, ms: i64) -> CoordinatorResult {
-        self.now = Now { wall_ms: ms, elapsed_ms: ms, uncertainty_ms: 0 };
+        self.now = Now { wall_ms: ms, moment: Moment::BOOT.plus_ms(ms), uncertainty_ms: 0 };
         self.shard.tick(self.now, &self.settings, &ClusterImage::default())
     }
 

@@ -185,16 +185,16 @@ impl Model {
     }
 
     fn passes(&mut self, ms: i64) {
-        let to_ms = self.world.now.elapsed_ms + ms;
-        while let Some(at_ms) = self.world.shard.next_deadline().filter(|at_ms| *at_ms <= to_ms) {
-            let at_ms = at_ms.max(self.world.now.elapsed_ms);
-            self.world.now = Now { wall_ms: at_ms, elapsed_ms: at_ms, uncertainty_ms: 0 };
+        let end = self.world.now.moment.plus_ms(ms);
+        while let Some(at) = self.world.shard.next_deadline().filter(|at| *at <= end) {
+            let at = at.max(self.world.now.moment);
+            self.world.now = Now { wall_ms: at.ms_since_boot(), moment: at, uncertainty_ms: 0 };
             let world = &mut self.world;
             let result = world.shard.tick(world.now, &world.settings, &world.image);
             self.result(result);
             self.assert_laws();
         }
-        self.world.now = Now { wall_ms: to_ms, elapsed_ms: to_ms, uncertainty_ms: 0 };
+        self.world.now = Now { wall_ms: end.ms_since_boot(), moment: end, uncertainty_ms: 0 };
     }
 
     fn result(&mut self, result: CoordinatorResult) {

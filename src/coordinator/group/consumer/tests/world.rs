@@ -2,7 +2,7 @@
 
 use std::sync::Arc;
 
-use ketcd_base::types::{BrokerId, Millis, TopicId, TopicName};
+use ketcd_base::types::{BrokerId, Millis, Moment, TopicId, TopicName};
 use ketcd_config::{GroupConfig, Range};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use uuid::Uuid;
@@ -51,7 +51,7 @@ impl World {
             shard: StandaloneShard::default(),
             settings,
             image: ClusterImage::default(),
-            now: Now { wall_ms: 1_000_000, elapsed_ms: 0, uncertainty_ms: 0 },
+            now: Now { wall_ms: 1_000_000, moment: Moment::BOOT, uncertainty_ms: 0 },
             log: Vec::new(),
             tickets: 0,
         };
@@ -98,10 +98,10 @@ impl World {
 
     /// Advances the clock and handles the deadlines on the way.
     pub(super) fn advance(&mut self, by_ms: Millis) -> Vec<CoordinatorResult> {
-        let until = self.now.elapsed_ms + by_ms;
+        let until = self.now.moment.plus_ms(by_ms);
         let mut turns = Vec::new();
         while let Some(at) = self.shard.next_deadline().filter(|at| *at <= until) {
-            self.go_to(at.max(self.now.elapsed_ms));
+            self.go_to(at.max(self.now.moment));
             let result = self.shard.tick(self.now, &self.settings, &self.image);
             turns.push(self.written(result));
         }
@@ -109,9 +109,9 @@ impl World {
         turns
     }
 
-    fn go_to(&mut self, elapsed_ms: Millis) {
-        self.now.wall_ms += elapsed_ms - self.now.elapsed_ms;
-        self.now.elapsed_ms = elapsed_ms;
+    fn go_to(&mut self, moment: Moment) {
+        self.now.wall_ms += moment.ms_since_boot() - self.now.moment.ms_since_boot();
+        self.now.moment = moment;
     }
 
     /// A shard replayed from the log.

@@ -221,7 +221,7 @@ fn other_requests_run_between_the_turns_of_a_long_expiry() {
     world.jump(8 * DAY_MS);
     let result = world.tick();
     assert_eq!(result.records.len(), STEP_TOMBSTONES_MAX);
-    assert_eq!(world.shard.next_deadline(), Some(world.now.elapsed_ms + SOON_MS));
+    assert_eq!(world.shard.next_deadline(), Some(world.now.moment.plus_ms(SOON_MS)));
     world.advance(SOON_MS);
     assert_eq!(world.listed(), []);
 }

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ketcd_base::types::{BrokerId, Millis, Producer, ProducerEpoch, ProducerId, TopicId, TopicName};
+use ketcd_base::types::{BrokerId, Millis, Moment, Producer, ProducerEpoch, ProducerId, TopicId, TopicName};
 use ketcd_config::GroupConfig;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use ketcd_protocol::error::ErrorCode;
@@ -96,26 +96,30 @@ impl World {
 
     /// Advances the clock and handles each deadline at its time.
     pub(super) fn advance(&mut self, by_ms: Millis) {
-        let end = self.now.elapsed_ms + by_ms;
-        while self.shard.next_deadline().is_some_and(|at_ms| at_ms <= end) {
+        let end = self.now.moment.plus_ms(by_ms);
+        while self.shard.next_deadline().is_some_and(|at| at <= end) {
             self.next_deadline();
         }
-        self.jump(end - self.now.elapsed_ms);
+        self.jump_to(end);
     }
 
     pub(super) fn next_deadline(&mut self) {
-        let at_ms = self.shard.next_deadline().expect("a deadline");
-        self.jump((at_ms - self.now.elapsed_ms).max(0));
+        let at = self.shard.next_deadline().expect("a deadline");
+        self.jump_to(at.max(self.now.moment));
         let result = self.tick();
         self.take_answers(result.responses);
         self.tasks.extend(result.tasks);
         let next = self.shard.next_deadline();
-        assert!(next.is_none_or(|next| next > at_ms), "the deadline at {at_ms} is due again");
+        assert!(next.is_none_or(|next| next > at), "the deadline at {at:?} is due again");
+    }
+
+    fn jump_to(&mut self, moment: Moment) {
+        self.jump(moment.ms_since_boot() - self.now.moment.ms_since_boot());
     }
 
     /// Advances the clock without handling deadlines.
     pub(super) fn jump(&mut self, by_ms: Millis) {
-        self.now.elapsed_ms += by_ms;
+        self.now.moment = self.now.moment.plus_ms(by_ms);
         self.now.wall_ms += by_ms;
     }
 

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 
 use bytes::Bytes;
-use ketcd_base::types::{BrokerId, Millis, TopicId, TopicName};
+use ketcd_base::types::{BrokerId, Millis, Moment, TopicId, TopicName};
 use ketcd_config::GroupConfig;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use uuid::Uuid;
@@ -69,8 +69,10 @@ impl World {
     /// Advances the clock, handles the deadlines on the way and returns their effects.
     pub(super) fn advance(&mut self, to_ms: Millis) -> Vec<String> {
         let mut effects = Vec::new();
-        while let Some(at_ms) = self.shard.next_deadline().filter(|at_ms| *at_ms <= to_ms) {
-            self.set_time(at_ms.max(self.now.elapsed_ms));
+        while let Some(at_ms) =
+            self.shard.next_deadline().map(Moment::ms_since_boot).filter(|at_ms| *at_ms <= to_ms)
+        {
+            self.set_time(at_ms.max(self.now.wall_ms));
             let result = self.shard.tick(self.now, &self.settings, &self.image);
             let here = self.effects(result);
             effects.extend(here.into_iter().map(|effect| format!("{at_ms}ms {effect}")));
@@ -80,8 +82,8 @@ impl World {
     }
 
     fn set_time(&mut self, to_ms: Millis) {
-        assert!(to_ms >= self.now.elapsed_ms, "the clock went backwards");
-        self.now = Now { wall_ms: to_ms, elapsed_ms: to_ms, uncertainty_ms: 0 };
+        assert!(to_ms >= self.now.wall_ms, "the clock went backwards");
+        self.now = Now { wall_ms: to_ms, moment: Moment::BOOT.plus_ms(to_ms), uncertainty_ms: 0 };
     }
 
     /// Sets the topics of the cluster. An existing topic keeps its id.
@@ -136,7 +138,7 @@ impl World {
             effects.push(format!("{label}< {}", show::respond(&self.image, &response)));
         }
         let timers: BTreeMap<TimerKey, Millis> =
-            self.shard.timers().iter().map(|(key, at_ms)| (key.clone(), at_ms)).collect();
+            self.shard.timers().iter().map(|(key, at)| (key.clone(), at.ms_since_boot())).collect();
         for (key, at_ms) in &timers {
             if self.timers.get(key) != Some(at_ms)
                 && let Some(key) = show::timer(key)
