@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ketcd_base::types::{BrokerEpoch, Moment, PartitionEpoch, TopicId, TopicPartition};
+use ketcd_base::types::{BrokerEpoch, Moment, Offset, PartitionEpoch, TopicId, TopicPartition};
 use ketcd_base::{error, info, warn};
 use ketcd_config::TopicConfig;
 use ketcd_metadata::image::{ClusterImage, TopicImage};
@@ -131,7 +131,7 @@ impl Lives {
 
         let mut replica = self.take_by_name(id, name);
         self.step(&mut replica, Event::Assigned(assignment));
-        let partition = replica.partition.clone().filter(|_| replica.life.is_hosted());
+        let partition = if replica.life.is_hosted() { replica.partition.clone() } else { None };
         self.put(replica);
         partition
     }
@@ -159,7 +159,7 @@ impl Lives {
 
         let mut names = Vec::new();
         for topic in image.topics_or_all(Some(changed)).filter(|topic| topic.deleting) {
-            self.delete_topic(image, topic, unopened.remove(&topic.id).unwrap_or_default());
+            self.delete_topic(image, before, topic, unopened.remove(&topic.id).unwrap_or_default());
             names.extend(self.remover.note_deleted_topic(image, topic.id).then_some(topic.name.as_str()));
         }
         if !names.is_empty() {
@@ -183,7 +183,13 @@ impl Lives {
         }
     }
 
-    fn delete_topic(&mut self, image: &ClusterImage, topic: &TopicImage, unopened: Vec<TopicPartition>) {
+    fn delete_topic(
+        &mut self,
+        image: &ClusterImage,
+        before: &ClusterImage,
+        topic: &TopicImage,
+        unopened: Vec<TopicPartition>,
+    ) {
         let held = self.cx.partitions.topic_by_id(topic.id);
         let mut logs: Vec<_> = held
             .iter()
@@ -198,7 +204,9 @@ impl Lives {
 
         let can_be_undone = image.undo(topic.id).is_some();
         for replica in logs {
-            self.tell(replica, Event::TopicDeleted { revision: topic.mod_revision, can_be_undone });
+            let open = replica.partition.as_ref().map(|it| (Arc::clone(it), it.log().config()));
+            let before = open.as_ref().map(|(it, config)| repair::condition(&self.cx, before, it, config));
+            self.tell(replica, Event::TopicDeleted { revision: topic.mod_revision, can_be_undone, before });
         }
     }
 
@@ -411,6 +419,10 @@ impl Lives {
                 self.work.push(repair::run(Arc::clone(&self.replicas), Arc::clone(partition), job));
             }
             (Action::Close, Some(partition)) => partition.close(),
+            // The log's queue runs this before the renaming.
+            (Action::SkipMissingEnd, Some(partition)) => {
+                drop(partition.log().accept_damage(Some(Offset::ZERO)))
+            }
             (action, None) => debug_assert!(false, "{action:?} needs an open log"),
         }
     }

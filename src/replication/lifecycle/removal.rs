@@ -24,7 +24,8 @@ use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
 use ketcd_metadata::keys::Key;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 
-use super::{Action, Life, Place, StrayReason};
+use super::repair_steps::Cause;
+use super::{Action, Condition, Life, Place, StrayReason};
 
 impl Life {
     pub(super) fn unassign(&mut self, used: PartitionEpoch) -> Vec<Action> {
@@ -44,9 +45,10 @@ impl Life {
         me: BrokerId,
         is_after_restore: bool,
     ) -> Vec<Action> {
-        let Some(topic) = at.image.topic_by_id(at.topic).filter(|_| !self.has_open_log()) else {
+        if self.has_open_log() {
             return Vec::new();
-        };
+        }
+        let Some(topic) = at.image.topic_by_id(at.topic) else { return Vec::new() };
         if topic.partition(at.partition).is_none() {
             return self.keep_as_stray(StrayReason::WentBack);
         }
@@ -95,15 +97,23 @@ impl Life {
         }
     }
 
-    pub(super) fn end_with_topic(&mut self, revision: i64, can_be_undone: bool) -> Vec<Action> {
-        let close = self.is_hosted().then_some(Action::Close);
-        let removal = if can_be_undone {
-            Action::KeepAsStray(StrayReason::MayComeBack)
+    pub(super) fn end_with_topic(
+        &mut self,
+        revision: i64,
+        can_be_undone: bool,
+        before: Option<&Condition<'_>>,
+    ) -> Vec<Action> {
+        let mut actions = Vec::from_iter(self.is_hosted().then_some(Action::Close));
+        if can_be_undone {
+            // A stray does not remember that it lacks its end, so an undelete would use those offsets again.
+            actions.extend(before.is_some_and(lacks_end_of_only_copy).then_some(Action::SkipMissingEnd));
+            actions.push(Action::KeepAsStray(StrayReason::MayComeBack));
         } else {
-            Action::Delete { reason: RemovalReason::TopicDeleted { revision }, unclean_election: None }
-        };
+            let reason = RemovalReason::TopicDeleted { revision };
+            actions.push(Action::Delete { reason, unclean_election: None });
+        }
         self.place = Place::Removed;
-        close.into_iter().chain([removal]).collect()
+        actions
     }
 
     /// Ends the wait of an unassigned replica for its deletion, because no partition record proves any more
@@ -113,7 +123,7 @@ impl Life {
     }
 
     /// Turns the open log of an unassigned replica into a stray. A log that is not open is found on the disk
-    /// again, and is judged anew then.
+    /// again, and is judged again then.
     pub(super) fn keep_unassigned(&mut self) -> Vec<Action> {
         match self.place {
             Place::Unassigned { used: Some(_), .. } => return self.keep_as_stray(StrayReason::WentBack),
@@ -133,6 +143,11 @@ impl Life {
     }
 }
 
+fn lacks_end_of_only_copy(condition: &Condition<'_>) -> bool {
+    let lacks_end = condition.fault.is_some_and(|fault| matches!(fault.cause, Cause::MissingEnd { .. }));
+    lacks_end && condition.must_skip_consumed_offsets()
+}
+
 /// Returns why the strays of a topic must be deleted, or `None` unless the topic's deletion is final.
 pub fn reason_to_delete_strays(image: &ClusterImage, topic: &TopicImage) -> Option<RemovalReason> {
     let is_final = topic.deleting && image.undo(topic.id).is_none();
@@ -143,6 +158,8 @@ pub fn reason_to_delete_strays(image: &ClusterImage, topic: &TopicImage) -> Opti
 /// image combines the current partition epoch with the replicas of an earlier record or of the first
 /// assignment, which must not cause a deletion.
 fn readable(at: PartitionRef<'_>) -> Option<&PartitionImage> {
-    let is_readable = !at.image.unreadable.contains(&Key::Partition(at.topic, at.partition));
-    at.found().map(|(_, state)| state).filter(|_| is_readable)
+    if at.image.unreadable.contains(&Key::Partition(at.topic, at.partition)) {
+        return None;
+    }
+    at.found().map(|(_, state)| state)
 }
