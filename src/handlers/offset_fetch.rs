@@ -97,7 +97,8 @@ async fn ask(context: &RequestContext, access: &Access, mut fetch: Fetch) -> Fet
     let group = fetch.group.clone();
     let fetched = async {
         allowed?;
-        broker.coordinators.group.ask(&group, fetch).await
+        let fetched = broker.coordinators.group.ask(&group, fetch).await?;
+        broker.coordinators.check_offsets_are_current(&group).map(|()| fetched)
     };
     let fetched = fetched.await;
     let mut fetched = fetched.unwrap_or_else(|error| FetchedGroup { group, error, ..Default::default() });

@@ -87,6 +87,12 @@ pub fn has_roles_of_ended_session(registered: BrokerEpoch, applied: BrokerEpoch)
     registered != applied && !mutated(Mutation::L12BeforeImage)
 }
 
+/// Returns whether another replica may lead a partition in place of the fenced broker `me`. Only a replica
+/// with etcd can be elected. `lacks_etcd` says whether a broker has just reported that it has none.
+pub fn may_be_replaced(state: &PartitionImage, me: BrokerId, lacks_etcd: impl Fn(BrokerId) -> bool) -> bool {
+    state.isr.iter().chain(&state.elr).any(|entry| entry.id != me && !lacks_etcd(entry.id))
+}
+
 /// What another broker reports about its metadata.
 #[derive(Debug, Clone)]
 pub struct PeerMetadata {
@@ -299,6 +305,15 @@ mod tests {
         for peer in [peer_naming(1, 0), older, foreign] {
             assert!(CorrectedImage::new(&world.image, id(1), Some(&peer), &[]).is_none(), "{peer:?}");
         }
+    }
+
+    #[test]
+    fn fenced_leader_may_be_replaced_unless_all_electable_replicas_lack_etcd() {
+        let world = World::with(&[1, 2, 3, 4], |state| state.isr.truncate(3));
+        let is_in_doubt =
+            |lacking: &[i32]| may_be_replaced(world.state(), id(1), |other| lacking.contains(&other.get()));
+        assert_eq!([&[][..], &[2, 4], &[2, 3]].map(is_in_doubt), [true, true, false]);
+        assert!(!may_be_replaced(World::new(&[1]).state(), id(1), |_| false));
     }
 
     #[test]

@@ -8,12 +8,13 @@ mod restored_offsets;
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset};
 use ketcd_config::BrokerConfig;
-use ketcd_coordinator::group::GroupCoordinator;
 use ketcd_coordinator::group::shard::GroupShard;
+use ketcd_coordinator::group::{GroupCoordinator, OFFSETS_TOPIC};
 use ketcd_coordinator::restored;
 use ketcd_coordinator::runtime::{AnyCoordinator, CoordinatorLog, OwnedPartition, RunTask, ShardLogError};
 use ketcd_coordinator::share::ShareCoordinator;
@@ -23,7 +24,7 @@ use ketcd_coordinator::transaction::shard::TransactionShard;
 use ketcd_log::{AppendError, ReadOptions};
 use ketcd_metadata::image::{BrokerImage, ClusterImage};
 use ketcd_protocol::error::ErrorCode;
-use ketcd_replication::{Partition, PartitionError, Role};
+use ketcd_replication::{Partition, PartitionError, Role, deposed};
 use parking_lot::Mutex;
 
 use self::group_lag::ScrapedRanges;
@@ -50,6 +51,24 @@ pub struct Coordinators {
 }
 
 impl Coordinators {
+    /// Fails if another broker may have become the coordinator of `group` unnoticed, and may have accepted
+    /// newer offsets (rule L12). Call it after reading the offsets. Commits need no such check, because they
+    /// wait for the in-sync replicas.
+    pub fn check_offsets_are_current(&self, group: &str) -> Result<(), ErrorCode> {
+        if !self.cx.may_be_deposed() {
+            return Ok(());
+        }
+        let image = self.cx.image();
+        let state =
+            image.topic(OFFSETS_TOPIC).and_then(|topic| topic.partition(self.group.partition_of(group)));
+        let lacks_etcd =
+            |id| self.cx.links.recent_report_of(id, Duration::ZERO).is_some_and(|report| !report.has_etcd);
+
+        let is_in_doubt =
+            state.is_some_and(|state| deposed::may_be_replaced(state, self.cx.id(), lacks_etcd));
+        if is_in_doubt { Err(ErrorCode::CoordinatorNotAvailable) } else { Ok(()) }
+    }
+
     /// The two functions run the tasks of the group coordinator and of the transaction coordinator.
     pub fn new(
         cx: Arc<BrokerContext>,
