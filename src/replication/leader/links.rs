@@ -108,8 +108,17 @@ impl Leader {
         let others =
             self.followers.iter().filter(|other| other.may_join && !self.is_catching_up(other)).count();
         let reachable = 1 + others - self.broken_links().count();
-        let needed = if self.has_unreplicated_writes { self.min_isr() } else { self.min_isr().max(2) };
+        let may_lose_records =
+            self.has_unreplicated_writes && !self.followers.iter().any(|other| self.still_fetches(other));
+        let needed = if may_lose_records { self.min_isr() } else { self.min_isr().max(2) };
         reachable < needed && others >= needed
+    }
+
+    /// Returns whether a member of the ISR has fetched since its link broke. That happens if only the
+    /// connections that this broker opens fail.
+    fn still_fetches(&self, follower: &Follower) -> bool {
+        let times = follower.last_fetch.zip(self.link(follower).and_then(Link::broken_at));
+        follower.in_isr && times.is_some_and(|((fetched_at, _), broken_at)| fetched_at > broken_at)
     }
 
     /// Returns whether a follower is reachable but is still copying the log, for example in a reassignment.
@@ -303,6 +312,24 @@ mod tests {
 
         leader.fetched(world.me(4), at(100), Moment::from_secs(1)).unwrap();
         assert_eq!(successor_when_cut_off(&world, &mut leader, Moment::from_secs(1)), None);
+    }
+
+    #[test]
+    fn leader_that_could_go_on_alone_hands_over_to_a_follower_that_still_fetches() {
+        let world = World::new(&[1, 2, 3]);
+        let mut broken = Link::new(secs(3));
+        broken.failed(Moment::from_secs(1));
+        let links = Arc::new([(id(2), broken.clone()), (id(3), broken)].into());
+        let history = LeaderHistory { has_unreplicated_writes: true, ..LeaderHistory::default() };
+        let mut leader = world.leader(1, 1, 10, 10);
+
+        let mut successor_after_fetch = |seconds| {
+            let now = Moment::from_secs(seconds);
+            leader.fetched(world.me(3), at(10), now).unwrap();
+            leader.observe_links(&links, history, &world.image, now);
+            leader.hand_over().map(|hand_over| hand_over.to)
+        };
+        assert_eq!([0, 2].map(&mut successor_after_fetch), [None, Some(id(3))]);
     }
 
     #[test]
