@@ -170,6 +170,7 @@ impl Options {
     fn report(&self, name: &str, mut failure: Failure, shortens: bool, core: usize) -> io::Result<()> {
         let shortens = shortens && failure.violation.rule != Rule::SimulationFails;
         if shortens {
+            println!("{name} has failed, and is being shortened: {}", failure.violation);
             failure = failure.shorten(SHORTENING_ATTEMPTS, |shorter| {
                 let outcome = self.sandbox.run(&shorter, core, None).ok()?;
                 Failure::of(shorter, outcome)
