@@ -8,7 +8,7 @@
 //! For example, a full follower has the offsets from 0 to 1,000, and an operator deletes the records before
 //! 900 on the leader. In the next round, the follower moves its log start to 900 too. If all its records are
 //! in one segment, that frees no space. A later round then empties the log, provided that the partition can
-//! do without this copy ([`gives_way`]).
+//! do without this copy ([`full::decide`]).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -23,6 +23,7 @@ use ketcd_client::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaS
 use ketcd_client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ketcd_client::messages::{self, FetchRequest, ListOffsetsRequest, TopicName};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use ketcd_replication::lifecycle::full::{self, Emptying, FullLog};
 use ketcd_replication::{OfflineReason, Partition};
 use tokio_util::sync::CancellationToken;
 
@@ -45,8 +46,8 @@ struct FullFollower {
     /// Whether the replica could be elected: it is in the ISR or the ELR, or its topic allows unclean
     /// elections.
     could_lead: bool,
-    /// Whether the replica comes last in the assignment among the followers whose brokers are registered.
-    is_last_follower: bool,
+    /// Whether the replica empties its log, if that log already begins where the leader's log does.
+    emptying: Emptying,
 }
 
 /// Frees space in the full followers once a second, until `stop` is cancelled. After a failure, the next
@@ -77,14 +78,13 @@ fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerI
         let Some(leader) = state.leader.filter(|leader| leader.id != me) else { continue };
         let could_lead =
             has(&state.isr, me) || has(&state.elr, me) || replicas.cx.election_rules(image, topic).unclean;
-        let last = state.replicas.iter().rfind(|id| **id != leader.id && image.brokers.contains_key(*id));
-        let is_last_follower = last == Some(&me);
-        by_leader.entry(leader.id).or_default().push(FullFollower {
-            partition,
-            state,
-            could_lead,
-            is_last_follower,
-        });
+        let log = FullLog {
+            is_mostly_deleted: partition.log().is_mostly_deleted(),
+            begins_inside_segment: partition.log().begins_inside_segment(),
+            is_tiered: partition.tier().is_some(),
+        };
+        let emptying = full::decide(image, &state, me, log);
+        by_leader.entry(leader.id).or_default().push(FullFollower { partition, state, could_lead, emptying });
     }
     by_leader
 }
@@ -138,31 +138,15 @@ async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, st
 /// Returns whether a follower whose log begins where its leader's does should give up its remaining records
 /// too. Those records keep their whole segment on the disk, and that may be the log's only segment.
 async fn gives_way(replicas: &Replicas, leader: BrokerId, follower: &FullFollower) -> bool {
-    let FullFollower { partition, state, .. } = follower;
-    let me = replicas.cx.id();
-    let log = partition.log();
-    let is_mostly_deleted = log.is_mostly_deleted();
-    // The local log of a tiered partition is short. Any other log may take hours to copy again, so it stays
-    // unless it is mostly deleted.
-    if has(&state.isr, me) || !(is_mostly_deleted || partition.tier().is_some()) {
-        return false;
+    match follower.emptying {
+        Emptying::No => false,
+        Emptying::Yes => true,
+        Emptying::IfUncommitted => {
+            let listed = list_offsets(replicas, leader, std::slice::from_ref(follower), LATEST).await;
+            let log_start = follower.partition.log().log_start_offset();
+            matches!(listed.as_slice(), [Some(high_watermark)] if *high_watermark <= log_start)
+        }
     }
-
-    // If the partition has an ELR, too few replicas are in sync to accept writes or to end an open
-    // transaction.
-    let unblocks_writes = !state.elr.is_empty() && log.begins_inside_segment();
-    let has_two_other_copies = state.isr.len() >= 2 && is_mostly_deleted;
-    // With min.insync.replicas=1 there is no ELR. Only one follower empties its log first, so that any other
-    // follower keeps its copy until two replicas are in sync.
-    let goes_first = state.elr.is_empty() && is_mostly_deleted && follower.is_last_follower;
-    if !has(&state.elr, me) && (unblocks_writes || has_two_other_copies || goes_first) {
-        return true;
-    }
-
-    // The log may also be emptied if it has no committed records, because no election needs uncommitted
-    // records.
-    let listed = list_offsets(replicas, leader, std::slice::from_ref(follower), LATEST).await;
-    matches!(listed.as_slice(), [Some(high_watermark)] if *high_watermark <= log.log_start_offset())
 }
 
 /// Asks `leader` for the offset at `timestamp` in each partition of `full`. Returns the offsets in the order

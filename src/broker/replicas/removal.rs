@@ -11,7 +11,7 @@ use ketcd_controller::housekeeping;
 use ketcd_log::{MAY_COME_BACK, RemovalReason, Unusable};
 use ketcd_metadata::DeletionStep;
 use ketcd_metadata::image::{ClusterImage, SelectedTopics, TopicImage};
-use ketcd_replication::lifecycle::{self, StrayReason};
+use ketcd_replication::lifecycle::{StrayReason, strays};
 
 use super::lives::{Replica, Work, WorkDone};
 use crate::Broker;
@@ -207,7 +207,7 @@ impl LogRemover {
     /// Begins to delete the strays of a topic, if its deletion is final.
     fn delete_strays(&mut self, image: &ClusterImage, id: TopicId) {
         let Some(topic) = image.topics.get(&id) else { return };
-        let Some(reason) = lifecycle::reason_to_delete_strays(image, topic) else { return };
+        let Some(reason) = strays::reason_to_delete(image, topic) else { return };
         for (index, deletion) in self.cx.log_dirs.delete_renamed(&reason, |_, stray| stray == Some(id)) {
             self.begun
                 .entry(id)

@@ -6,10 +6,8 @@
 
 use std::sync::Arc;
 
-use ketcd_base::types::Millis;
 use ketcd_base::warn;
-use ketcd_config::TopicConfig;
-use ketcd_log::RemovalReason;
+use ketcd_replication::lifecycle::strays;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::BrokerContext;
@@ -34,7 +32,7 @@ async fn delete_expired(cx: &BrokerContext) {
         // Without its topic, the retention of a stray is unknown.
         let Some(topic) = image.topic_by_id(note.topic) else { continue };
         let age_ms = cx.clock.earliest_ms().saturating_sub(note.at_ms);
-        if let Some(reason) = expiry(&cx.topic_config(&image, &topic.name), age_ms) {
+        if let Some(reason) = strays::expiry(&cx.topic_config(&image, &topic.name), age_ms) {
             deletions.extend(cx.log_dirs.delete_renamed(&reason, |other, _| other == directory));
         }
     }
@@ -43,29 +41,5 @@ async fn delete_expired(cx: &BrokerContext) {
         if let Err(error) = deletion.await {
             warn!(%error, "an expired stray cannot be deleted");
         }
-    }
-}
-
-fn expiry(config: &TopicConfig, age_ms: Millis) -> Option<RemovalReason> {
-    let retention_ms = config.retention_ms?;
-    (config.cleanup_delete && age_ms > retention_ms)
-        .then_some(RemovalReason::StrayExpired { age_ms, retention_ms })
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn stray_expires_only_if_its_topic_deletes_by_age() {
-        let config = |retention_ms, cleanup_delete| TopicConfig {
-            retention_ms,
-            cleanup_delete,
-            ..TopicConfig::default()
-        };
-        assert!(expiry(&config(Some(10), true), 11).is_some());
-        assert_eq!(expiry(&config(Some(10), true), 10), None);
-        assert_eq!(expiry(&config(Some(10), false), 11), None);
-        assert_eq!(expiry(&config(None, true), Millis::MAX), None);
     }
 }

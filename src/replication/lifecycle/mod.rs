@@ -23,7 +23,10 @@
 //! | `disk.rs` | when a replica on a failing disk goes offline, and when it comes back |
 //! | `repair.rs`, `repair_steps.rs` | when a damaged log is cut and fetched again, or its end is given up |
 //! | `leading.rs` | what a leader with damaged records does |
+//! | `agreeing.rs` | when a leader agrees that a follower cuts its log |
+//! | `full.rs` | when a follower with a full disk empties its log |
 //! | `removal.rs` | when a log is deleted, and when it is kept as a stray |
+//! | `strays.rs` | when a stray is deleted |
 //!
 //! An offline replica leaves the ISR by a change of the partition record, which [`crate::offline`] computes.
 //! This module sees the result as the replica's [`Stage`]. A log that recovery finds damaged must not serve
@@ -41,12 +44,15 @@
 //! | `Observed`: the partition record no longer counts on this replica | run [`Job::Cut`] |
 //! | `Finished`: the log ends at 40 | `Rejoin` |
 
+pub mod agreeing;
 mod disk;
+pub mod full;
 mod leading;
 mod opening;
 mod removal;
 mod repair;
 pub mod repair_steps;
+pub mod strays;
 #[cfg(test)]
 mod tests;
 
@@ -60,7 +66,6 @@ use ketcd_metadata::image::ReplicaEntry;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 
 pub use self::opening::{Assignment, may_be_short_at_start};
-pub use self::removal::reason_to_delete_strays;
 use self::repair::Repair;
 pub use self::repair::{Agreement, Fault, Job, Outcome};
 use crate::election::ElectionRules;

@@ -20,7 +20,7 @@
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{BrokerId, PartitionEpoch};
 use ketcd_log::RemovalReason;
-use ketcd_metadata::image::{ClusterImage, PartitionImage, TopicImage};
+use ketcd_metadata::image::PartitionImage;
 use ketcd_metadata::keys::Key;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 
@@ -146,12 +146,6 @@ impl Life {
 fn lacks_end_of_only_copy(condition: &Condition<'_>) -> bool {
     let lacks_end = condition.fault.is_some_and(|fault| matches!(fault.cause, Cause::MissingEnd { .. }));
     lacks_end && condition.must_skip_consumed_offsets()
-}
-
-/// Returns why the strays of a topic must be deleted, or `None` unless the topic's deletion is final.
-pub fn reason_to_delete_strays(image: &ClusterImage, topic: &TopicImage) -> Option<RemovalReason> {
-    let is_final = topic.deleting && image.undo(topic.id).is_none();
-    is_final.then_some(RemovalReason::TopicDeleted { revision: topic.mod_revision })
 }
 
 /// Returns the partition record, or `None` if it is missing or unreadable. For an unreadable record, the

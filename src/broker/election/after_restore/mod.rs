@@ -19,6 +19,7 @@ use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use ketcd_metadata::restore::held;
 use ketcd_replication::election::ElectionRules;
+use ketcd_replication::lifecycle::strays::{self, LeftOver};
 use ketcd_replication::{Partition, restored};
 use parking_lot::Mutex;
 use tokio_util::sync::CancellationToken;
@@ -204,39 +205,40 @@ impl AfterRestore {
         }
     }
 
-    /// Gives another id to the strays of topics in use that no election needs any more. They then never lead,
-    /// and an operator can adopt or delete them without touching the topic. Returns the topics for which this
-    /// broker has records of partitions that etcd lacks. Waits for the disks.
+    /// Carries out [`strays::left_over`] for each stray. Returns the topics for which this broker has records of
+    /// partitions that etcd lacks. Waits for the disks.
     fn give_up_unused_strays(&self) -> BTreeSet<TopicId> {
-        let strays = self.renamed_strays();
+        let renamed = self.renamed_strays();
         // ORDER: the image is not older than the one for which these logs were renamed.
         let image = self.cx.image();
         let mut added = BTreeSet::new();
-        for ((id, index), stray) in strays {
+        for ((id, index), stray) in renamed {
             let Some(topic) = image.topic_by_id(id) else { continue };
-            let state = topic.partition(index);
-            let will_be_opened = state.is_some_and(|state| state.replicas.contains(&self.cx.id()))
-                && self.cx.replica(topic.name.as_str(), index).is_err();
-            if will_be_opened || state.is_some_and(|state| image.is_from_backup(topic, state)) {
-                continue;
-            }
-
-            if self.cx.log_dirs.extent(&stray).is_ok_and(|extent| extent.end == Offset::ZERO) {
-                // It never had a record. The deletion logs its errors.
-                drop(
-                    self.cx
-                        .log_dirs
-                        .delete_renamed(&RemovalReason::Unused, |directory, _| directory == stray.directory),
-                );
-            } else if state.is_none() {
-                added.insert(id);
-            } else if let Err(error) = self.cx.log_dirs.separate_from_topic(&stray) {
-                warn!(
-                    directory = %stray.directory.display(), %error, "a stray log keeps the id of its topic"
-                );
+            let is_hosted = self.cx.replica(topic.name.as_str(), index).is_ok();
+            let is_empty = || self.cx.log_dirs.extent(&stray).is_ok_and(|extent| extent.end == Offset::ZERO);
+            match strays::left_over(image.at(id, index), self.cx.id(), is_hosted, is_empty) {
+                LeftOver::Keep => {}
+                LeftOver::Delete => self.delete_unused(&stray),
+                LeftOver::AddPartition => drop(added.insert(id)),
+                LeftOver::Separate => self.separate(&stray),
             }
         }
         added
+    }
+
+    fn delete_unused(&self, stray: &Stray) {
+        // The deletion logs its errors.
+        drop(
+            self.cx
+                .log_dirs
+                .delete_renamed(&RemovalReason::Unused, |directory, _| directory == stray.directory),
+        );
+    }
+
+    fn separate(&self, stray: &Stray) {
+        if let Err(error) = self.cx.log_dirs.separate_from_topic(stray) {
+            warn!(directory = %stray.directory.display(), %error, "a stray log keeps the id of its topic");
+        }
     }
 
     /// The logs that were set aside, with their partitions. Waits for the disks.

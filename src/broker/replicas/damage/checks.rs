@@ -4,8 +4,7 @@
 //! A follower may cut off its damaged records only if the leader can serve all that is cut. For example, a
 //! follower with a hole at offset 40 asks the leader about the offsets from 40 on. The leader begins to read
 //! them in the background, and responds that they are not checked yet. The follower keeps asking. When the
-//! leader has read them all without finding a hole, it *agrees* to the cut, unless another in-sync replica is
-//! being repaired or writes with acks=all need this follower.
+//! leader has read them all without finding a hole, it *agrees* to the cut if [`Agreements`] allows that.
 
 use std::collections::BTreeMap;
 use std::ops::Range;
@@ -20,8 +19,9 @@ use ketcd_base::types::{BrokerId, Moment, Offset};
 use ketcd_client::reports::{HOLES, HolesQuestion, ReplicaHoles};
 use ketcd_log::Log;
 use ketcd_metadata::image::ClusterImage;
+use ketcd_replication::Partition;
 use ketcd_replication::holes::end_of_missing_files;
-use ketcd_replication::{Partition, members};
+use ketcd_replication::lifecycle::agreeing::Agreements;
 use parking_lot::Mutex;
 use tokio::sync::Semaphore;
 use tokio_util::sync::{CancellationToken, DropGuard};
@@ -35,16 +35,14 @@ use crate::replicas::Replicas;
 const SHORT_CHECK: Duration = Duration::from_millis(100);
 /// The broker drops the result of a check this long after the last request for it.
 const KEPT_FOR: Duration = Duration::from_secs(30);
-/// The time within which a replica is expected to leave the ISR after the leader has agreed to its cut.
-const LEAVES_WITHIN: Duration = Duration::from_secs(5);
 /// The largest number of concurrent questions to other brokers. Each question takes a connection, and a bad
 /// disk may have damaged thousands of logs.
 const QUESTIONS_MAX: usize = 8;
 
 /// The checks that this broker runs on its logs for other brokers, and the limit on its own questions.
 pub(in crate::replicas) struct LogChecks {
-    /// The running and finished checks, by partition and by the broker that has asked.
-    checks: Mutex<BTreeMap<PartitionId, BTreeMap<BrokerId, Check>>>,
+    /// The running and finished checks, by partition.
+    checks: Mutex<BTreeMap<PartitionId, PartitionChecks>>,
     questions: Semaphore,
     /// Limits the bytes that all checks read together.
     throttle: Arc<SharedThrottle>,
@@ -56,6 +54,13 @@ impl Default for LogChecks {
     }
 }
 
+/// The checks of one log, and the cuts to which this broker has agreed after them.
+#[derive(Default)]
+struct PartitionChecks {
+    by_asker: BTreeMap<BrokerId, Check>,
+    agreements: Agreements,
+}
+
 /// One reading of a range of a log, which another broker has requested.
 struct Check {
     offsets: Range<i64>,
@@ -65,8 +70,6 @@ struct Check {
     /// Completes when the reading ends, and says whether all offsets could be read.
     has_succeeded: Shared<BoxFuture<'static, bool>>,
     asked_at: Moment,
-    /// Whether the last response allowed the asking broker to cut its log.
-    is_agreed: bool,
     /// Stops the reading when this check is dropped, because no broker asks for its result any more.
     _reading: DropGuard,
 }
@@ -74,14 +77,6 @@ struct Check {
 impl Check {
     fn outcome(&self) -> Option<bool> {
         self.has_succeeded.clone().now_or_never()
-    }
-
-    /// Returns whether `asker` has been allowed to cut its log, and is about to do so or is still fetching
-    /// the records again.
-    fn is_in_repair(&self, image: &ClusterImage, id: PartitionId, asker: BrokerId, now: Moment) -> bool {
-        let is_assigned = image.partition(id.0, id.1).is_some_and(|state| state.replicas.contains(&asker));
-        let is_fetching = is_assigned && image.brokers.contains_key(&asker) && !image.is_in_sync(id, asker);
-        self.is_agreed && (is_fetching || now < self.asked_at + LEAVES_WITHIN)
     }
 }
 
@@ -119,7 +114,6 @@ impl Replicas {
     }
 
     /// Begins or continues the check for `question`, and returns whether the asking broker may cut its log.
-    /// Only one in-sync replica at a time gets that permission, because the others must stay in the ISR.
     fn check_for(&self, log: &Arc<Log>, question: &HolesQuestion) -> bool {
         let id = (question.topic_id, question.partition);
         let image = self.cx.image();
@@ -127,10 +121,10 @@ impl Replicas {
         self.log_checks.throttle.set_rate(check_rate(&self.cx, &image));
 
         let mut all = self.log_checks.checks.lock();
-        let checks = all.entry(id).or_default();
+        let PartitionChecks { by_asker, agreements } = all.entry(id).or_default();
 
         let replicas = image.partition(id.0, id.1).map(|state| state.replicas.to_vec()).unwrap_or_default();
-        let earlier = checks.remove(&question.asker);
+        let earlier = by_asker.remove(&question.asker);
         let usable = earlier.filter(|check| {
             check.offsets == question.offsets
                 && check.replicas == replicas
@@ -138,13 +132,12 @@ impl Replicas {
         });
         let check = usable.unwrap_or_else(|| self.begin_check(log, question.offsets.clone(), replicas));
 
-        let must_wait = image.is_in_sync(id, question.asker)
-            && checks.iter().any(|(other, check)| check.is_in_repair(&image, id, *other, now));
-        let is_agreed = check.outcome() == Some(true)
-            && !must_wait
-            && !self.is_needed_for_writes(&image, id, question.asker);
-        checks.insert(question.asker, Check { asked_at: now, is_agreed, ..check });
-        is_agreed
+        let is_checked = check.outcome() == Some(true);
+        by_asker.insert(question.asker, Check { asked_at: now, ..check });
+
+        let rules = image.topics.get(&id.0).map(|topic| self.cx.election_rules(&image, topic));
+        let min_insync_replicas = rules.map_or(1, |rules| rules.min_insync_replicas);
+        agreements.answer(image.at(id.0, id.1), question.asker, is_checked, min_insync_replicas, now)
     }
 
     fn begin_check(&self, log: &Arc<Log>, offsets: Range<i64>, replicas: Vec<BrokerId>) -> Check {
@@ -162,29 +155,24 @@ impl Replicas {
             replicas,
             has_succeeded: async move { checked.await.is_ok() }.boxed().shared(),
             asked_at: self.cx.clock.moment(),
-            is_agreed: false,
             _reading: reading,
         }
-    }
-
-    /// Returns whether writes with acks=all would stop while `replica` copies its log again, which may take
-    /// hours.
-    fn is_needed_for_writes(&self, image: &ClusterImage, id: PartitionId, replica: BrokerId) -> bool {
-        image.at(id.0, id.1).found().is_some_and(|(topic, state)| {
-            let min_insync_replicas = self.cx.election_rules(image, topic).min_insync_replicas;
-            members::is_needed_for_writes(image, state, replica, min_insync_replicas)
-        })
     }
 
     /// Drops the checks for which no broker has asked for a while.
     pub(in crate::replicas) fn forget_old_checks(&self) {
         let image = self.cx.image();
         let now = self.cx.clock.moment();
-        self.log_checks.checks.lock().retain(|id, checks| {
-            checks.retain(|asker, check| {
-                now < check.asked_at + KEPT_FOR || check.is_in_repair(&image, *id, *asker, now)
+        self.log_checks.checks.lock().retain(|&(topic, index), PartitionChecks { by_asker, agreements }| {
+            by_asker.retain(|asker, check| {
+                let is_kept = now < check.asked_at + KEPT_FOR
+                    || agreements.is_in_repair(image.at(topic, index), *asker, now);
+                if !is_kept {
+                    agreements.forget(*asker);
+                }
+                is_kept
             });
-            !checks.is_empty()
+            !by_asker.is_empty()
         });
     }
 
