@@ -14,7 +14,7 @@
 //! simulation runs it unchanged:
 //!
 //! - `leader`, `follower`, `election`, `members`, `replica_selector`, `reassignment`, `restored`, `offline`,
-//!   `links` and `deposed` of `ketcd_replication`;
+//!   `lifecycle`, `links` and `deposed` of `ketcd_replication`;
 //! - `ketcd_controller::plan`;
 //! - the keys, transactions and images of `ketcd_metadata`;
 //! - the coordinators of transactions and groups;
@@ -25,7 +25,7 @@
 //!
 //! | model | replaces |
 //! |---|---|
-//! | `replica` | `ketcd_replication::Partition`, and the broker's fetches, fetcher and repair |
+//! | `replica` | `ketcd_replication::Partition`, and the broker's fetches, fetcher and jobs of repairs |
 //! | `log`, `storage` | a log, and the writes that its storage threads have not done yet |
 //! | `node` | a host, and the marker and the proof in its log directories |
 //! | `process`, `stopping`, `controller` | the session, the watch, and the tasks of a broker |

@@ -1,6 +1,8 @@
 //! A model of a partition's log on disk: records with their epochs, the synced part, and the real epoch
 //! cache.
 
+use std::ops::Range;
+
 use ketcd_base::types::{LeaderEpoch, Offset};
 use ketcd_log::format::leader_epochs::Epochs;
 use ketcd_replication::follower::EpochLog;
@@ -35,6 +37,11 @@ impl Log {
     /// Whether the log is [missing](Log::missing), and no empty one has replaced it yet.
     pub const fn is_missing(&self) -> bool {
         self.damaged.is_some() && self.values.is_empty()
+    }
+
+    /// The offsets that the scrub has found damaged.
+    pub fn holes(&self) -> Vec<Range<i64>> {
+        self.scrubbed.iter().map(|index| at(*index).get()..at(index + 1).get()).collect()
     }
 
     pub fn end(&self) -> Offset {

@@ -473,7 +473,7 @@ impl Checker {
         let works = |partition: i32, entry: &ReplicaEntry| {
             let process = nodes[&entry.id].process.as_ref();
             let replica = process.and_then(|process| process.replicas.get(&partition));
-            !is_refuted(etcd, *entry) && replica.is_some_and(|replica| !replica.is_offline)
+            !is_refuted(etcd, *entry) && replica.is_some_and(|replica| !replica.has_failed)
         };
         let stays = |(partition, truth): &(&i32, &TrueState)| {
             let record = &truth.record;

@@ -29,7 +29,7 @@ pub struct Context<'a> {
     pub held_min_isr: usize,
     /// The logs of the partitions for which this process campaigns.
     pub leaderless_logs: BTreeMap<i32, ComparedLogs>,
-    /// The damage that the brokers report, while this process has requests of an operator.
+    /// The damage that the brokers report, while this process has holes or requests of an operator.
     pub holes: BTreeMap<i32, KnownHoles>,
     /// Decides which writes are slow.
     pub disks: &'a mut Disks,

@@ -1,7 +1,8 @@
 //! What a process decides from its image, and how it handles the outcomes of its changes.
 
 use ketcd_base::types::Moment;
-use ketcd_replication::{members, restored};
+use ketcd_replication::lifecycle::{Action, Event};
+use ketcd_replication::restored;
 
 use super::*;
 
@@ -40,18 +41,13 @@ impl Process {
                 continue; // rule E13: the state of etcd is ignored, and nothing is written
             }
             let partition = replica.partition;
-            let is_needed = |state: &Arc<_>| members::needs(&image, state, me.id, context.topic.min_isr);
-            if replica.log.scrubbed.is_some() && !election_of(&image, partition).is_some_and(is_needed) {
-                replica.repair(&image, me.id, context);
-            }
             if let Some(change) = settle_restored(&image, replica, me, context) {
                 replica.campaign.under_way = true;
                 changes.push((change, Purpose::Ballot));
                 continue;
             }
+            changes.extend(replica.live(&image, me, context));
             if replica.is_out_of_service() {
-                let change = replica.take_offline(&image, me, context);
-                changes.extend(change.map(|change| (change, Purpose::TakeOffline)));
                 continue;
             }
             if let Some(change) = replica.propose(&image, &self.links, context) {
@@ -117,15 +113,7 @@ impl Process {
         let Some(topic) = image.topics.get(&topic_id()) else { return };
         for (partition, state) in (0..).zip(&topic.partitions) {
             if !state.replicas.contains(&self.id) {
-                let Some(gone) = self.replicas.get_mut(&partition) else { continue };
-                gone.step_down(context);
-                // The partition may have moved here after the backup, and this log may be the most complete
-                // one (rule E18).
-                if !image.is_from_backup(topic, state) && self.departing.insert(partition) {
-                    let epoch = state.partition_epoch;
-                    let txn = partitions_unchanged(keys(), topic_id(), &[(partition, epoch)]);
-                    self.ask(Pending::Departure(partition, epoch), Request::Txn(txn), context);
-                }
+                self.unassign(partition, image.is_from_backup(topic, state), context);
                 continue;
             }
             let is_taken = self.deletions.contains_key(&partition) && !mutated(Mutation::S10NameTooEarly);
@@ -134,6 +122,7 @@ impl Process {
                 .replicas
                 .entry(partition)
                 .or_insert_with(|| Replica::new(partition, Log::default(), ready_at));
+            replica.assign_again(&image, self.id, context);
             if replica.is_ready(now) {
                 let rules = context.topic.rules();
                 let corrected =
@@ -145,19 +134,34 @@ impl Process {
         }
     }
 
-    /// Removes the log of a replica that was moved away, once etcd has confirmed the move.
+    /// Handles a partition that the image assigns only to other brokers.
+    fn unassign(&mut self, partition: i32, is_from_backup: bool, context: &mut Context<'_>) {
+        let Some(gone) = self.replicas.get_mut(&partition) else { return };
+        gone.step_down(context);
+        gone.tell(Event::Unassigned { used: gone.seen.1 }, context);
+        // A broker keeps such a log as a stray (rule E18). The model has no strays, and lets the log wait.
+        if is_from_backup {
+            return;
+        }
+
+        let applied = Event::ImageApplied { at: self.image.at(topic_id(), partition), me: self.id };
+        if let [Action::Confirm(epoch)] = gone.tell(applied, context)[..] {
+            let txn = partitions_unchanged(keys(), topic_id(), &[(partition, epoch)]);
+            self.ask(Pending::Departure(partition, epoch), Request::Txn(txn), context);
+        }
+    }
+
+    /// Passes on whether etcd has confirmed that a replica has moved, and deletes its log if its life says so.
     pub(super) fn departs(
         &mut self,
         partition: i32,
         epoch: PartitionEpoch,
-        response: &EtcdResponse,
+        is_current: bool,
         context: &mut Context<'_>,
     ) {
-        self.departing.remove(&partition);
-        let confirmed = matches!(response, EtcdResponse::Outcome(TxnOutcome::Applied { .. }));
-        let state = self.image.partition(topic_id(), partition);
-        if confirmed
-            && state.is_some_and(|state| state.partition_epoch == epoch)
+        let Some(replica) = self.replicas.get_mut(&partition) else { return };
+        let answered = Event::EtcdAnswered { at: self.image.at(topic_id(), partition), epoch, is_current };
+        if matches!(replica.tell(answered, context)[..], [Action::Delete { .. }])
             && let Some(gone) = self.replicas.remove(&partition)
             && context.disks.is_ever_slow()
             && !self.deletions.contains_key(&partition)
@@ -190,7 +194,7 @@ impl Process {
 
     /// Whether the log directory failed.
     pub fn has_failed(&self) -> bool {
-        self.replicas.values().any(|replica| replica.is_offline)
+        self.replicas.values().any(|replica| replica.has_failed)
     }
 
     /// Sends changes, grouped into transactions as the admin task does.

@@ -222,8 +222,6 @@ pub struct Process {
     left: BTreeMap<i32, Log>,
     pending: BTreeMap<u64, Pending>,
     ending: BTreeSet<BrokerId>,
-    /// Partitions with a pending [`Pending::Departure`].
-    departing: BTreeSet<i32>,
     pub links: Arc<LinkTable>,
     pub silent_since: BTreeMap<BrokerId, u64>,
     pub corrected: Option<CorrectedImage>,
@@ -268,7 +266,6 @@ impl Process {
             left,
             pending: BTreeMap::new(),
             ending: BTreeSet::new(),
-            departing: BTreeSet::new(),
             links: Arc::default(),
             silent_since: BTreeMap::new(),
             corrected: None,
@@ -356,7 +353,7 @@ impl Process {
             disk.highest = disk.highest.max(self.image.revision);
         }
         // Syncs the logs and writes the high watermarks from time to time.
-        for replica in self.replicas.values_mut().filter(|replica| !replica.is_offline) {
+        for replica in self.replicas.values_mut().filter(|replica| !replica.has_failed) {
             if now >= replica.ready_at && context.random.chance(15) {
                 replica.log.sync();
             }
@@ -394,9 +391,7 @@ impl Process {
             }
             Pending::ReadAll => self.reading = false,
             Pending::Flags => self.flags_under_way = false,
-            Pending::Departure(partition, _) => {
-                self.departing.remove(&partition);
-            }
+            Pending::Departure(partition, epoch) => self.departs(partition, epoch, false, context),
             Pending::EndSession(broker) => {
                 self.ending.remove(&broker);
             }
@@ -459,7 +454,8 @@ impl Process {
                 self.ending.remove(&broker);
             }
             (Pending::Departure(partition, epoch), response) => {
-                self.departs(partition, epoch, &response, context);
+                let is_current = matches!(response, EtcdResponse::Outcome(TxnOutcome::Applied { .. }));
+                self.departs(partition, epoch, is_current, context);
             }
             (Pending::Changes(changes), response) => self.changed(changes, response, context),
             _ => {}

@@ -1,7 +1,8 @@
-//! A model of [`ketcd_replication::Partition`]: a model log and a role. Only the core of the role is the
-//! broker's code.
+//! A model of [`ketcd_replication::Partition`]: a model log and a role. The core of the role and the
+//! replica's life are the broker's code.
 
 mod clients;
+mod life;
 
 use std::collections::{BTreeMap, VecDeque};
 use std::sync::Arc;
@@ -14,13 +15,13 @@ use ketcd_metadata::txn::partitions::PartitionChange;
 use ketcd_replication::election::ElectionRules;
 use ketcd_replication::follower::{self, EpochLog, OutOfRange, Truncation};
 use ketcd_replication::leader::{Leader, LeaderHistory, Rules, UnsettledChange};
-use ketcd_replication::lifecycle::repair_steps::{Cause, Step, next_step};
+use ketcd_replication::lifecycle::{Job, Life};
 use ketcd_replication::links::LinkTable;
 use ketcd_replication::members;
-use ketcd_replication::offline::{self, Decision, OfflineReason};
 use ketcd_replication::replica_selector::{self, FollowerResponse, ReplicaOffsets};
 use ketcd_replication::restored::ComparedLog;
 
+use self::life::Offline;
 use super::log::Log;
 use super::message::{ApiError, Body, ClientKind, ClientRequest, ClientResponse, Fetch, FetchResponse};
 use super::process::{Context, Observation};
@@ -51,9 +52,11 @@ pub struct Replica {
     pub ready_at: u64,
     pub campaign: Campaign,
     /// Its log directory failed: it has no role before the process is restarted (rule B5).
-    pub is_offline: bool,
-    /// The newest leader epoch when the replica was taken out of service.
-    last_role: LeaderEpoch,
+    pub has_failed: bool,
+    life: Life,
+    /// The job of a repair that waits for the pending writes.
+    job: Option<Job>,
+    offline: Option<Offline>,
     /// When to send the change that removes this replica from the ISR.
     pub offline_at: u64,
     /// Writes that were passed to storage threads, of this role and earlier ones, in order.
@@ -128,6 +131,7 @@ impl Replica {
         let high_watermark = Offset::new(log.checkpoint).unwrap().min(log.end());
         Self {
             partition,
+            offline: Offline::at_start(&log),
             log,
             high_watermark,
             role: Role::Idle,
@@ -135,8 +139,9 @@ impl Replica {
             in_sync: false,
             ready_at,
             campaign: Campaign::default(),
-            is_offline: false,
-            last_role: LeaderEpoch(-1),
+            has_failed: false,
+            life: Life::hosted(),
+            job: None,
             offline_at: 0,
             writes: VecDeque::new(),
             late: Vec::new(),
@@ -202,10 +207,10 @@ impl Replica {
         }
         self.seen = (state.leader_epoch, state.partition_epoch);
         self.in_sync = state.isr.iter().any(|entry| entry.id == me.id);
-        if self.is_offline {
+        if self.has_failed {
             return;
         }
-        if self.log.damaged.is_some() {
+        if self.offline.is_some() {
             return self.step_down(context); // rule S9
         }
         let leads = state.leader.is_some_and(|leader| {
@@ -262,7 +267,7 @@ impl Replica {
 
     /// The log directory fails, and all pending writes fail with it.
     pub fn fail(&mut self, context: &mut Context<'_>) {
-        self.is_offline = true;
+        self.has_failed = true;
         self.step_down(context);
         for write in self.writes.drain(..) {
             if let Write::Lead { request, .. } = write {
@@ -274,73 +279,7 @@ impl Replica {
     /// The replica has no role and must leave the ISR: its log directory failed (rule B5), or its log is
     /// damaged (rule S9).
     pub const fn is_out_of_service(&self) -> bool {
-        self.is_offline || self.log.damaged.is_some()
-    }
-
-    /// Takes the replica out of service if the scrub found damage and another one is in sync, as a broker
-    /// does once its leader has agreed.
-    pub fn repair(&mut self, image: &ClusterImage, me: BrokerId, context: &mut Context<'_>) {
-        let Some(from) = self.log.scrubbed else { return };
-        let mut isr = image.partition(topic_id(), self.partition).into_iter().flat_map(|state| &state.isr);
-        let leader_agrees = isr.any(|entry| entry.id != me && image.brokers.contains_key(&entry.id));
-        match next_step(Cause::Hole, None, leader_agrees) {
-            Step::Cut => self.cut(from),
-            Step::GoOffline => {
-                self.log.damaged = self.log.scrubbed.take();
-                context.facts.push(Observation::GaveUpRecords);
-                self.last_role = self.seen.0;
-                self.step_down(context);
-            }
-            _ => {}
-        }
-    }
-
-    fn cut(&mut self, from: usize) {
-        self.log.truncate(at(from));
-        self.high_watermark = self.high_watermark.min(self.log.end());
-    }
-
-    /// The change that removes this replica from the ISR, if it is out of service. A damaged log is truncated
-    /// once another replica leads. If this is the last copy, an operator repairs it without losing records.
-    pub fn take_offline(
-        &mut self,
-        image: &ClusterImage,
-        me: ReplicaEntry,
-        context: &Context<'_>,
-    ) -> Option<PartitionChange> {
-        if !self.is_out_of_service() || self.offline_at > context.now {
-            return None;
-        }
-        let partition = self.partition;
-        let rules = ElectionRules { min_insync_replicas: context.topic.min_isr, unclean: false };
-        let reason = match (self.is_offline, self.log.is_missing()) {
-            (true, _) => OfflineReason::Offline,
-            (false, true) => OfflineReason::Gone,
-            (false, false) => OfflineReason::Damaged,
-        };
-        match offline::decide(image.at(topic_id(), partition), me, reason, self.last_role, rules) {
-            Decision::Write(change) => {
-                self.offline_at = u64::MAX;
-                return Some(*change);
-            }
-            Decision::Reached(stage) => {
-                if self.is_offline {
-                    return None;
-                }
-
-                let from = self.log.damaged?;
-                // A leader refuses the cut of the only in-sync replica. That guards a broker whose watch has
-                // missed events.
-                let leader_agrees = !context.is_only_in_sync(partition, me.id);
-                match next_step(Cause::Hole, Some(stage), leader_agrees) {
-                    // Pending writes of storage threads come before the truncation.
-                    Step::Cut if self.writes.is_empty() => self.cut(from),
-                    Step::Rejoin => self.log.damaged = None,
-                    _ => {}
-                }
-            }
-        }
-        None
+        self.has_failed || self.offline.is_some()
     }
 
     /// No write of an earlier role is pending.

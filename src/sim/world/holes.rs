@@ -2,7 +2,6 @@
 //! random numbers.
 
 use std::collections::BTreeMap;
-use std::ops::Range;
 
 use ketcd_base::types::BrokerId;
 use ketcd_client::reports::ReplicaHoles;
@@ -10,23 +9,22 @@ use ketcd_replication::reassignment::{KnownHoles, Question};
 
 use super::World;
 use crate::at;
-use crate::log::Log;
-
-fn holes_of(log: &Log) -> Vec<Range<i64>> {
-    log.scrubbed.iter().map(|index| at(*index).get()..at(index + 1).get()).collect()
-}
+use crate::process::Process;
 
 impl World {
-    /// The damage that `asker` would learn of before a preferred election.
+    /// The damage that `asker` would learn of before a preferred election, or when it has holes itself.
     pub(super) fn known_holes(&self, asker: BrokerId) -> BTreeMap<i32, KnownHoles> {
         let mut holes = BTreeMap::<i32, KnownHoles>::new();
-        if self.nodes[&asker].process.as_ref().is_none_or(|process| process.wishes.is_empty()) {
+        let asks = |process: &Process| {
+            !process.wishes.is_empty() || process.replicas.values().any(|it| it.log.scrubbed.is_some())
+        };
+        if !self.nodes[&asker].process.as_ref().is_some_and(asks) {
             return holes;
         }
 
         for process in self.nodes.values().filter_map(|node| node.process.as_ref()) {
             for (partition, replica) in &process.replicas {
-                holes.entry(*partition).or_default().insert(process.id, holes_of(&replica.log));
+                holes.entry(*partition).or_default().insert(process.id, replica.log.holes());
             }
         }
         holes
@@ -59,7 +57,7 @@ impl World {
         let found = log.flipped.take_if(|index| question.offsets.contains(&at(*index).get()));
         log.scrubbed = log.scrubbed.or(found);
 
-        let report = ReplicaHoles { with_files: 0..log.end().get(), holes: holes_of(log), is_checked: false };
+        let report = ReplicaHoles { with_files: 0..log.end().get(), holes: log.holes(), is_checked: false };
         Some(ReplicaHoles { is_checked: !report.has_hole_in(&question.offsets), ..report })
     }
 }

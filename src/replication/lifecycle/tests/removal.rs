@@ -2,6 +2,7 @@ use ketcd_base::types::mutation::{Mutation, guarded};
 use ketcd_metadata::keys::Key;
 
 use super::*;
+use crate::lifecycle::repair_steps::Cause;
 
 type Edit = fn(&mut World);
 
@@ -151,17 +152,13 @@ fn log_of_a_deleted_topic_is_kept_while_the_deletion_can_be_undone() {
 
 #[test]
 fn only_copy_of_a_deleted_topic_keeps_the_offsets_of_its_missing_end() {
-    use ketcd_base::types::Offset;
-
-    use crate::lifecycle::repair_steps::Cause;
-
     let missing_end = Cause::MissingEnd { known: crate::testing::at(41) };
     let config = TopicConfig::default();
     for (replicas, cause, skips) in
         [(&[2][..], missing_end, true), (&[1, 2], missing_end, false), (&[2], Cause::HoleInClosedLog, false)]
     {
         let world = World::new(replicas);
-        let fault = Some(Fault { cause, from: Offset::ZERO });
+        let fault = Some(Fault { cause, from: crate::testing::at(0) });
         let before = Some(Condition { fault, ..condition(&world, &config) });
 
         let actions =
