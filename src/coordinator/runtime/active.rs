@@ -26,7 +26,7 @@ pub(super) type Reply<S> = Result<<S as Shard>::Response, ErrorCode>;
 pub(super) struct Target<'a> {
     pub log: &'a dyn CoordinatorLog,
     pub epoch: LeaderEpoch,
-    /// Time of the call, from [`ketcd_base::types::Clock::moment`].
+    /// The time of the call.
     pub now: Moment,
 }
 

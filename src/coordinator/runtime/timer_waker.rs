@@ -6,8 +6,8 @@ use tokio::sync::Notify;
 /// Wakes the timer task when a deadline is set that is earlier than the one it sleeps for.
 #[derive(Debug)]
 pub(super) struct TimerWaker {
-    /// Until when the task sleeps. [`Moment::NEVER`] while it searches the deadlines, so that any deadline set
-    /// meanwhile wakes it.
+    /// Until when the task sleeps. [`Moment::NEVER`] while it searches the deadlines, so that any deadline
+    /// set meanwhile wakes it.
     wakes_at: AtomicMoment,
     earlier: Notify,
 }

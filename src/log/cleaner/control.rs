@@ -68,7 +68,7 @@ pub struct Control {
     logs: Arc<LogTable>,
     clock: Clock,
     throttle: Mutex<Throttle>,
-    /// When the next survey is due, on [`Clock::moment`].
+    /// When the next survey is due.
     next_survey: Mutex<Moment>,
 }
 

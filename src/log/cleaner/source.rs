@@ -28,7 +28,7 @@ pub struct IoThrottle<'a> {
     pub read: Cell<u64>,
     pub written: Cell<u64>,
     since_check: Cell<usize>,
-    /// The earliest time of the next interruption, on [`ketcd_base::types::Clock::moment`].
+    /// The earliest time of the next interruption.
     next_interruption: Cell<Moment>,
 }
 

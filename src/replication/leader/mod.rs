@@ -5,7 +5,7 @@
 //! metadata images and the outcomes of its writes to etcd, and reads back the high watermark and the next
 //! change of the ISR. It must report only fetches that carry this leader epoch and whose log does not diverge
 //! from the leader's log (rules L3, L10). All times are readings of the caller's clock
-//! ([`Clock::moment`](ketcd_base::types::Clock::elapsed)).
+//! ([`Clock::moment`](ketcd_base::types::Clock::moment)).
 //!
 //! Unlike in Kafka, the leader itself writes changes of the ISR to the *partition record*, which is the
 //! partition's state in etcd. The *partition epoch* is the etcd revision of that record. The *maximal ISR*

@@ -20,8 +20,8 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(5);
 pub struct Agreements(BTreeMap<BrokerId, Moment>);
 
 impl Agreements {
-    /// Returns whether the replica `asker` may cut its log now. `is_checked` says whether this broker has read
-    /// all records that the cut would remove.
+    /// Returns whether the replica `asker` may cut its log now. `is_checked` says whether this broker has
+    /// read all records that the cut would remove.
     pub fn answer(
         &mut self,
         at: PartitionRef<'_>,

@@ -28,7 +28,7 @@ const SLEEP_MAX: Duration = Duration::from_secs(24 * 3600);
 /// Interval of checks whether other connections need the memory of a slow client.
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 
-/// Wakes its task at a time of [`ketcd_base::types::Clock::moment`], or a little later.
+/// Wakes its task at a given moment, or a little later.
 #[derive(Default)]
 pub(super) struct Timer {
     /// The timer is exempt from tokio's cooperative budget. Otherwise a busy poll would not register it, and

@@ -151,7 +151,8 @@ impl Process {
         }
     }
 
-    /// Passes on whether etcd has confirmed that a replica has moved, and deletes its log if its life says so.
+    /// Passes on whether etcd has confirmed that a replica has moved, and deletes its log if its life says
+    /// so.
     pub(super) fn departs(
         &mut self,
         partition: i32,

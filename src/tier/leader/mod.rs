@@ -88,7 +88,7 @@ pub struct TierLeader {
 }
 
 /// The status that operators are shown. Its times are readings of
-/// [`Clock::moment`](ketcd_base::types::Clock::elapsed).
+/// [`Clock::moment`](ketcd_base::types::Clock::moment).
 #[derive(Debug, Clone, Default)]
 pub struct Status {
     /// Why the claim or the last round has failed.

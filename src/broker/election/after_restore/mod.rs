@@ -205,8 +205,8 @@ impl AfterRestore {
         }
     }
 
-    /// Carries out [`strays::left_over`] for each stray. Returns the topics for which this broker has records of
-    /// partitions that etcd lacks. Waits for the disks.
+    /// Carries out [`strays::left_over`] for each stray. Returns the topics for which this broker has records
+    /// of partitions that etcd lacks. Waits for the disks.
     fn give_up_unused_strays(&self) -> BTreeSet<TopicId> {
         let renamed = self.renamed_strays();
         // ORDER: the image is not older than the one for which these logs were renamed.
