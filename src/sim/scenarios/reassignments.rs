@@ -94,9 +94,11 @@ fn preferred_replica_is_elected_only_after_its_repair() {
         world.run(600);
         world.scrub(BrokerId(1));
 
+        let epoch = world.record().leader_epoch;
         world.wish(&AdminRequest::Balance, None);
         world.run(600);
         assert_eq!((world.leader(), world.isr()), (Some(2), vec![1, 2]));
+        assert_eq!(world.record().leader_epoch, epoch, "broker 1 has led, and has handed back");
 
         world.start_broker(3);
         world.run(3_000);
