@@ -32,14 +32,14 @@
 //! memory again:
 //!
 //! - **A reservation that grows** ([`Grant::grow_to`]) waits only if it has no piece yet, and then for all
-//!   that it may still need. What it holds meanwhile is in parts for which nobody waits.
+//!   that it may still need. What it holds meanwhile is in parts for which no request waits.
 //! - **A response that is ready** never waits. It gets its memory at once, or its connection is closed.
 //! - **Pipelined requests** get their memory in their order, because a connection starts nothing while one of
 //!   its requests waits for memory. So a response never stands behind a request that waits for its piece.
 //! - **A client that does not read** has a deadline while others are short of memory. The deadline begins
 //!   when the response is ready, so it also covers a response that stands behind a parked fetch.
-//! - **A parked fetch** uses the part for fetches, for which nobody waits. If that part is full, the fetch
-//!   gets a piece, and then waits for records for at most a second.
+//! - **A parked fetch** uses the part for fetches, for which no request waits. If that part is full, the
+//!   fetch gets a piece, and then waits for records for at most a second.
 //! - **A member that waits for its group** releases its reservation, because the other members need memory
 //!   to join.
 //! - **Other brokers** wait for no piece of the second queue, unless decoding a request would take more than
@@ -211,7 +211,7 @@ impl Grant {
         self.with_parts(|parts| parts.work = Some(work));
     }
 
-    /// Returns all memory of the reservation, including that of the frame.
+    /// Returns all memory of the reservation, including the frame's.
     pub fn release(&self) {
         self.with_parts(|parts| *parts = Parts::default());
     }

@@ -86,8 +86,7 @@ pub(super) struct Writes {
     /// A [`WriterGuard`] holds this lock. Other threads wait for it no longer than [`QUICK_WRITE_MAX`]. Lock
     /// order: `quick`, then `queue`.
     quick: Mutex<()>,
-    /// The time until which the log's writes count as delayed by Linux, on the scale of
-    /// [`ketcd_base::types::Clock::elapsed_ms`].
+    /// The time until which the log's writes count as delayed by Linux.
     pub delayed_until: AtomicMoment,
 }
 

@@ -40,11 +40,11 @@ pub struct Supervisor<'a> {
     reporter: Reporter<'a>,
     lanes: Lanes,
     clock: Clock,
-    /// By the id of the mirror, so that a mirror that was deleted and created again begins anew.
+    /// By the id of the mirror, so that a mirror that was deleted and created again starts afresh.
     copies: BTreeMap<TopicId, TopicCopy>,
     /// The promoted topics that the user was told about.
     promoted: BTreeSet<String>,
-    /// The missing mirrors whose creation fails. Each round has the causes anew, so they are not kept.
+    /// The missing mirrors whose creation fails. Each round finds the causes again, so they are not kept.
     failing_creations: BTreeMap<String, Failing<()>>,
     thorough_round_at: Moment,
     /// Why settings could not be copied since the last thorough round began.

@@ -19,7 +19,7 @@ pub(super) fn decide(condition: &Condition<'_>, own: &ReplicaHoles, others: &Oth
     }
 
     // An operator has probably deleted the oldest files to free space. A topic that is only compacted still
-    // needs its old records, and the bucket may have those of a tiered topic.
+    // needs its old records, and a tiered topic may have its old records in the bucket.
     let may_skip = condition.leads && condition.config.cleanup_delete && !condition.is_tiered;
     let first = holes::first_with_file(own, others)?;
     let lacks_oldest_files = own.holes.first().is_some_and(|hole| hole.start < first);

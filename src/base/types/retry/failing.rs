@@ -69,49 +69,49 @@ impl<Cause: PartialEq, Time: Copy + Sub<Output = Duration>> Failing<Cause, Time>
 mod tests {
     use super::*;
 
-    const fn seconds(count: u64) -> Duration {
-        Duration::from_secs(count)
+    const fn second(number: u64) -> Moment {
+        Moment::from_secs(number)
     }
 
     #[test]
     fn only_a_first_failure_or_another_cause_is_news() {
         let mut failing = Failing::default();
-        let news = ["full", "full", "gone", "gone", "full"].map(|cause| failing.note(cause, seconds(1)));
+        let news = ["full", "full", "gone", "gone", "full"].map(|cause| failing.note(cause, second(1)));
         assert_eq!(news, [true, false, true, false, true]);
 
         failing.end();
-        assert!(failing.note("full", seconds(2)));
+        assert!(failing.note("full", second(2)));
     }
 
     #[test]
     fn failure_lasts_from_its_first_attempt_and_has_the_latest_cause() {
         let mut failing = Failing::default();
-        failing.note("full", seconds(10));
-        failing.note("gone", seconds(12));
+        failing.note("full", second(10));
+        failing.note("gone", second(12));
 
         let Failure { since, latest, cause } = *failing.current().unwrap();
-        assert_eq!((since, latest, cause), (seconds(10), seconds(12), "gone"));
-        assert_eq!(failing.lasted(seconds(15)), seconds(5));
-        assert_eq!(failing.lasting_cause(seconds(5), seconds(14)), None);
-        assert_eq!(failing.lasting_cause(seconds(5), seconds(15)), Some(&"gone"));
+        assert_eq!((since, latest, cause), (second(10), second(12), "gone"));
+        assert_eq!(failing.lasted(second(15)), Duration::from_secs(5));
+        assert_eq!(failing.lasting_cause(Duration::from_secs(5), second(14)), None);
+        assert_eq!(failing.lasting_cause(Duration::from_secs(5), second(15)), Some(&"gone"));
     }
 
     #[test]
     fn success_ends_the_failure_and_the_next_one_begins_anew() {
         let mut failing = Failing::default();
-        failing.note("full", seconds(10));
+        failing.note("full", second(10));
         failing.end();
-        assert_eq!(failing.lasted(seconds(20)), Duration::ZERO);
-        assert_eq!(failing.lasting_cause(Duration::ZERO, seconds(20)), None);
+        assert_eq!(failing.lasted(second(20)), Duration::ZERO);
+        assert_eq!(failing.lasting_cause(Duration::ZERO, second(20)), None);
 
-        failing.note("full", seconds(30));
-        assert_eq!(failing.lasted(seconds(31)), seconds(1));
+        failing.note("full", second(30));
+        assert_eq!(failing.lasted(second(31)), Duration::from_secs(1));
     }
 
     #[test]
     fn time_that_another_thread_has_read_before_the_failure_counts_as_zero() {
         let mut failing = Failing::default();
-        failing.note("full", seconds(10));
-        assert_eq!(failing.lasted(seconds(9)), Duration::ZERO);
+        failing.note("full", second(10));
+        assert_eq!(failing.lasted(second(9)), Duration::ZERO);
     }
 }

@@ -1,4 +1,4 @@
-//! The decisions of a replica's life, as tables. The replica is that of broker 2.
+//! The decisions of a replica's life, as tables. The replica is on broker 2.
 
 mod disk;
 mod opening;
