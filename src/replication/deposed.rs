@@ -16,6 +16,7 @@ use ketcd_base::types::{BrokerEpoch, BrokerId, Moment, TopicId};
 use ketcd_client::inter_broker::Leaders;
 use ketcd_client::reports::LinkReport;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use ketcd_metadata::txn::partition_ref::PartitionRef;
 
 /// How long this broker's image may be behind the images of all other brokers before it tests its link to
 /// etcd.
@@ -87,10 +88,11 @@ pub fn has_roles_of_ended_session(registered: BrokerEpoch, applied: BrokerEpoch)
     registered != applied && !mutated(Mutation::L12BeforeImage)
 }
 
-/// Returns whether another replica may lead a partition in place of the fenced broker `me`. Only a replica
-/// with etcd can be elected. `lacks_etcd` says whether a broker has just reported that it has none.
-pub fn may_be_replaced(state: &PartitionImage, me: BrokerId, lacks_etcd: impl Fn(BrokerId) -> bool) -> bool {
-    state.isr.iter().chain(&state.elr).any(|entry| entry.id != me && !lacks_etcd(entry.id))
+/// Returns whether another replica may lead a partition in place of the fenced broker `me`. Only a registered
+/// replica with etcd can be elected. `lacks_etcd` says whether a broker has just reported that it has none.
+pub fn may_be_replaced(at: PartitionRef<'_>, me: BrokerId, lacks_etcd: impl Fn(BrokerId) -> bool) -> bool {
+    let may_lead = |id| id != me && at.image.brokers.contains_key(&id) && !lacks_etcd(id);
+    at.found().is_some_and(|(_, state)| state.isr.iter().chain(&state.elr).any(|entry| may_lead(entry.id)))
 }
 
 /// What another broker reports about its metadata.
@@ -309,11 +311,16 @@ mod tests {
 
     #[test]
     fn fenced_leader_may_be_replaced_unless_all_electable_replicas_lack_etcd() {
-        let world = World::with(&[1, 2, 3, 4], |state| state.isr.truncate(3));
-        let is_in_doubt =
-            |lacking: &[i32]| may_be_replaced(world.state(), id(1), |other| lacking.contains(&other.get()));
-        assert_eq!([&[][..], &[2, 4], &[2, 3]].map(is_in_doubt), [true, true, false]);
-        assert!(!may_be_replaced(World::new(&[1]).state(), id(1), |_| false));
+        let is_in_doubt = |world: &World, lacking: &[i32]| {
+            may_be_replaced(world.image.at(topic(), 0), id(1), |other| lacking.contains(&other.get()))
+        };
+        let mut world = World::with(&[1, 2, 3, 4], |state| state.isr.truncate(3));
+        assert!(is_in_doubt(&world, &[]) && is_in_doubt(&world, &[2, 4]));
+        assert!(!is_in_doubt(&world, &[2, 3]));
+        assert!(!is_in_doubt(&World::new(&[1]), &[]));
+
+        world.leaves(3);
+        assert!(!is_in_doubt(&world, &[2]));
     }
 
     #[test]

@@ -59,13 +59,11 @@ impl Coordinators {
             return Ok(());
         }
         let image = self.cx.image();
-        let state =
-            image.topic(OFFSETS_TOPIC).and_then(|topic| topic.partition(self.group.partition_of(group)));
+        let at = image.topic(OFFSETS_TOPIC).map(|topic| image.at(topic.id, self.group.partition_of(group)));
         let lacks_etcd =
             |id| self.cx.links.recent_report_of(id, Duration::ZERO).is_some_and(|report| !report.has_etcd);
 
-        let is_in_doubt =
-            state.is_some_and(|state| deposed::may_be_replaced(state, self.cx.id(), lacks_etcd));
+        let is_in_doubt = at.is_some_and(|at| deposed::may_be_replaced(at, self.cx.id(), lacks_etcd));
         if is_in_doubt { Err(ErrorCode::CoordinatorNotAvailable) } else { Ok(()) }
     }
 
