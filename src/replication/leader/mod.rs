@@ -448,6 +448,12 @@ impl Leader {
         self.follower(id).is_some_and(|follower| follower.in_isr)
     }
 
+    /// Returns whether a clean election could choose this replica, because it is in the maximal ISR or in the
+    /// ELR. Such a replica must keep all committed offsets.
+    pub fn is_electable(&self, id: BrokerId) -> bool {
+        self.eligible.contains(&id) || self.maximal_isr().any(|member| member == id)
+    }
+
     /// Stores the log start offset of a follower that has just fetched. Returns whether the offset has
     /// changed.
     pub fn begins_at(&mut self, id: BrokerId, log_start: Offset) -> bool {
@@ -464,9 +470,7 @@ impl Leader {
     /// members of the maximal ISR and of the ELR, or all replicas if the topic allows `unclean` elections.
     /// `own` is the leader's log start offset.
     pub fn low_watermark(&self, own: Offset, unclean: bool) -> Offset {
-        let could_lead = |id: BrokerId| {
-            unclean || self.eligible.contains(&id) || self.maximal_isr().any(|member| member == id)
-        };
+        let could_lead = |id: BrokerId| unclean || self.is_electable(id);
         let awaited =
             self.followers.iter().filter(|follower| follower.registered.is_some() && could_lead(follower.id));
         awaited.map(|follower| follower.log_start).fold(own, Offset::min)

@@ -384,8 +384,8 @@ impl Partition {
     ///   another leader epoch (rule L8).
     /// - [`PartitionError::NotLeader`] unless this broker has begun to lead a replicated partition.
     /// - [`PartitionError::Follower`] if the sender is not a replica, or has an old broker epoch.
-    /// - [`PartitionError::Read`] if the position is outside the log, or if a follower outside the ISR lacks
-    ///   the beginning of the log (rule F8).
+    /// - [`PartitionError::Read`] if the position is outside the log, or if a follower outside the ISR and
+    ///   the ELR lacks the beginning of the log (rule F8).
     pub fn fetched_by_follower(
         &self,
         from: ReplicaEntry,
@@ -415,7 +415,7 @@ impl Partition {
             // A single replica has no followers, and a role that has not begun accepts none.
             return Err(self.not_leader(&assigned.role));
         };
-        if !leader.has_in_isr(from.id) && follower::begins_too_late(position, start) {
+        if follower::begins_too_late(position, start) && !leader.is_electable(from.id) {
             return Err(ReadError::OffsetOutOfRange { offset: position.offset.get(), start, end }.into());
         }
         if follower::ends_at_leader_start(log_start..position.offset, start) && !leader.has_in_isr(from.id) {

@@ -381,3 +381,19 @@ fn producer_does_not_wait_for_a_cancelled_append_on_a_blocked_thread_which_is_ne
     let refused = blocked.block_on(first.into_future());
     assert!(matches!(refused, Err(PartitionError::RoleNotReady { .. })), "{refused:?}");
 }
+
+/// A refused follower begins again at the leader's start, and then lacks committed offsets.
+#[test]
+fn empty_follower_that_begins_later_is_refused_only_if_it_cannot_be_elected() {
+    let mut leader = Replica::leading(&[1, 2, 3, 4]);
+    leader.world.write(|state| {
+        state.elr = state.isr.split_off(2);
+        state.elr.truncate(1);
+    });
+    leader.apply();
+
+    let position = FetchPosition { offset: at(1), last_fetched_epoch: None };
+    let epoch = Some(leader.partition.role().epoch());
+    let is_refused = |id| leader.partition.fetched_by_follower(leader.world.me(id), position, at(1), epoch).is_err();
+    assert_eq!([2, 3, 4].map(is_refused), [false, false, true]);
+}
