@@ -145,12 +145,20 @@ fn check_may_catch_up(statuses: &[MirrorStatus]) -> Outcome {
 /// Returns the source's high watermarks, and fails if a transaction is open there.
 async fn stable_source_ends(source: &mut Cluster, names: &[String]) -> Outcome<Ends> {
     let extents = source_extents(source, names).await?;
-    if let Some(((topic, partition), extent)) = extents.iter().find(|(_, it)| it.has_open_transaction()) {
+    if extents.values().any(|extent| extent.has_open_transaction())
+        && let Some(((topic, partition), extent)) = still_open(&extents, source_extents(source, names).await?)
+    {
         let cause = format!("{topic}-{partition} has an open transaction from offset {} on", extent.stable);
         return Err(at_source(Error::new(ErrorKind::Temporary, cause))
             .help("stop its producer, and wait until the transaction has ended or timed out"));
     }
     Ok(extents.into_iter().map(|(key, extent)| (key, extent.end)).collect())
+}
+
+/// Returns a partition whose last stable offset in the `later` reading is still below its `earlier` end. One
+/// reading proves no open transaction, because a record may arrive between its two requests.
+fn still_open(earlier: &ByPartition<Extent>, later: ByPartition<Extent>) -> Option<((String, i32), Extent)> {
+    later.into_iter().find(|(key, extent)| earlier.get(key).is_some_and(|earlier| extent.stable < earlier.end))
 }
 
 async fn source_extents(source: &mut Cluster, names: &[String]) -> Outcome<ByPartition<Extent>> {
@@ -282,4 +290,16 @@ async fn check_source_stayed(clusters: &mut Clusters, names: &[String], ends: &E
 fn nothing_promoted(mut error: Error) -> Error {
     error.details.push("no topic was promoted".to_owned());
     error
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn records_that_arrive_during_a_reading_are_no_open_transaction() {
+        let reading = |stable, end| [(("t".to_owned(), 0), Extent { start: 0, stable, end })].into();
+        assert_eq!(still_open(&reading(29, 30), reading(30, 31)), None);
+        assert!(still_open(&reading(29, 30), reading(29, 31)).is_some());
+    }
 }
