@@ -22,7 +22,7 @@ use ketcd_base::types::{BrokerId, Offset};
 use ketcd_client::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaState};
 use ketcd_client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ketcd_client::messages::{self, FetchRequest, ListOffsetsRequest, TopicName};
-use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+use ketcd_metadata::image::{ClusterImage, PartitionImage};
 use ketcd_replication::lifecycle::full::{self, Emptying, FullLog};
 use ketcd_replication::{OfflineReason, Partition};
 use tokio_util::sync::CancellationToken;
@@ -46,8 +46,6 @@ struct FullFollower {
     /// Whether the replica could be elected: it is in the ISR or the ELR, or its topic allows unclean
     /// elections.
     could_lead: bool,
-    /// Whether the replica empties its log, if that log already begins where the leader's log does.
-    emptying: Emptying,
 }
 
 /// Frees space in the full followers once a second, until `stop` is cancelled. After a failure, the next
@@ -76,21 +74,11 @@ fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerI
         let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };
         let Some(state) = topic.partition(partition.name().partition).cloned() else { continue };
         let Some(leader) = state.leader.filter(|leader| leader.id != me) else { continue };
-        let could_lead =
-            has(&state.isr, me) || has(&state.elr, me) || replicas.cx.election_rules(image, topic).unclean;
-        let log = FullLog {
-            is_mostly_deleted: partition.log().is_mostly_deleted(),
-            begins_inside_segment: partition.log().begins_inside_segment(),
-            is_tiered: partition.tier().is_some(),
-        };
-        let emptying = full::decide(image, &state, me, log);
-        by_leader.entry(leader.id).or_default().push(FullFollower { partition, state, could_lead, emptying });
+        let could_lead = state.isr.iter().chain(&state.elr).any(|entry| entry.id == me)
+            || replicas.cx.election_rules(image, topic).unclean;
+        by_leader.entry(leader.id).or_default().push(FullFollower { partition, state, could_lead });
     }
     by_leader
-}
-
-fn has(entries: &[ReplicaEntry], id: BrokerId) -> bool {
-    entries.iter().any(|entry| entry.id == id)
 }
 
 /// Removes from the followers in `full` the records that their `leader` has removed, and reports their new
@@ -138,12 +126,18 @@ async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, st
 /// Returns whether a follower whose log begins where its leader's does should give up its remaining records
 /// too. Those records keep their whole segment on the disk, and that may be the log's only segment.
 async fn gives_way(replicas: &Replicas, leader: BrokerId, follower: &FullFollower) -> bool {
-    match follower.emptying {
+    let FullFollower { partition, state, .. } = follower;
+    let log = FullLog {
+        is_mostly_deleted: partition.log().is_mostly_deleted(),
+        begins_inside_segment: partition.log().begins_inside_segment(),
+        is_tiered: partition.tier().is_some(),
+    };
+    match full::decide(&replicas.cx.image(), state, replicas.cx.id(), log) {
         Emptying::No => false,
         Emptying::Yes => true,
         Emptying::IfUncommitted => {
             let listed = list_offsets(replicas, leader, std::slice::from_ref(follower), LATEST).await;
-            let log_start = follower.partition.log().log_start_offset();
+            let log_start = partition.log().log_start_offset();
             matches!(listed.as_slice(), [Some(high_watermark)] if *high_watermark <= log_start)
         }
     }

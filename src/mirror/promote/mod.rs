@@ -158,7 +158,9 @@ async fn stable_source_ends(source: &mut Cluster, names: &[String]) -> Outcome<E
 /// Returns a partition whose last stable offset in the `later` reading is still below its `earlier` end. One
 /// reading proves no open transaction, because a record may arrive between its two requests.
 fn still_open(earlier: &ByPartition<Extent>, later: ByPartition<Extent>) -> Option<((String, i32), Extent)> {
-    later.into_iter().find(|(key, extent)| earlier.get(key).is_some_and(|earlier| extent.stable < earlier.end))
+    later
+        .into_iter()
+        .find(|(key, extent)| earlier.get(key).is_some_and(|earlier| extent.stable < earlier.end))
 }
 
 async fn source_extents(source: &mut Cluster, names: &[String]) -> Outcome<ByPartition<Extent>> {

@@ -394,6 +394,7 @@ fn empty_follower_that_begins_later_is_refused_only_if_it_cannot_be_elected() {
 
     let position = FetchPosition { offset: at(1), last_fetched_epoch: None };
     let epoch = Some(leader.partition.role().epoch());
-    let is_refused = |id| leader.partition.fetched_by_follower(leader.world.me(id), position, at(1), epoch).is_err();
+    let is_refused =
+        |id| leader.partition.fetched_by_follower(leader.world.me(id), position, at(1), epoch).is_err();
     assert_eq!([2, 3, 4].map(is_refused), [false, false, true]);
 }
