@@ -12,6 +12,7 @@ use ketcd_base::types::{BrokerEpoch, Moment, Offset, PartitionEpoch, TopicId, To
 use ketcd_base::{error, info, warn};
 use ketcd_config::TopicConfig;
 use ketcd_metadata::image::{ClusterImage, TopicImage};
+use ketcd_metadata::txn::partition_ref::PartitionRef;
 use ketcd_replication::lifecycle::{Action, Assignment, Event, Life, Outcome, PACE};
 use ketcd_replication::{OfflineReason, Partition};
 
@@ -247,13 +248,18 @@ impl Lives {
             |_| true,
             |(topic, index)| Event::ImageApplied { at: image.at(topic, index), me },
         );
+        self.list_unused();
+        self.work.extend(self.remover.take_work(image));
+    }
+
+    fn list_unused(&self) {
         let closed = self.unassigned.values().filter(|replica| replica.partition.is_some());
         self.remover.list_unused(closed.map(|replica| replica.name.clone()));
-        self.work.extend(self.remover.take_work(image));
     }
 
     /// Applies the results of [`Work`]. `image` is the newest image, and its roles must be applied.
     pub fn finish(&mut self, results: impl IntoIterator<Item = WorkDone>, image: &Arc<ClusterImage>) {
+        let unassigned = self.unassigned.len();
         let mut concerns_removal = false;
         for result in results {
             concerns_removal |= !matches!(result, WorkDone::Job(..));
@@ -261,19 +267,26 @@ impl Lives {
                 WorkDone::Job(partition, outcome) => self.finish_job(&partition, outcome),
                 WorkDone::Confirmation(topic, records, is_current) => {
                     for (index, epoch) in records {
-                        let Some(replica) = self.unassigned.remove(&(topic, index)) else { continue };
-                        self.tell(
-                            replica,
-                            Event::EtcdAnswered { at: image.at(topic, index), epoch, is_current },
-                        );
+                        self.finish_confirmation(image.at(topic, index), epoch, is_current);
                     }
                 }
                 WorkDone::Removal(done) => self.remover.finish(done, image),
             }
         }
-        if concerns_removal {
-            self.note_applied(image);
+
+        if self.unassigned.len() != unassigned {
+            self.list_unused();
         }
+        if concerns_removal {
+            self.work.extend(self.remover.take_work(image));
+        }
+    }
+
+    fn finish_confirmation(&mut self, at: PartitionRef<'_>, epoch: PartitionEpoch, is_current: bool) {
+        let Some(mut replica) = self.unassigned.remove(&(at.topic, at.partition)) else { return };
+        self.step(&mut replica, Event::EtcdAnswered { at, epoch, is_current });
+        // If the log stays, this asks etcd again.
+        self.tell(replica, Event::ImageApplied { at, me: self.cx.id() });
     }
 
     fn finish_job(&mut self, partition: &Arc<Partition>, outcome: Result<Outcome, String>) {
