@@ -154,8 +154,13 @@ pub fn decide(
     if is_last && !mutated(Mutation::S9LastCopyLeaves) {
         return match reason {
             OfflineReason::Gone if state.replicas.len() > 1 => without_log(at, state, me, last_role, rules),
-            OfflineReason::Shortened => last_copy::withdraw(at, me, MissingPart::End, last_role)
-                .map_or(Decision::Reached(Stage::LastCopy), |change| Decision::Write(Box::new(change))),
+            OfflineReason::Shortened => {
+                write_or_stay(last_copy::withdraw(at, me, MissingPart::End, last_role))
+            }
+            // The adoption has chosen this log by its end, without knowing of the damage.
+            OfflineReason::Damaged if state.is_newly_adopted() => {
+                write_or_stay(pass_election_on(at, state, me, reason))
+            }
             _ => Decision::Reached(Stage::LastCopy),
         };
     }
@@ -208,33 +213,50 @@ fn without_log(
     last_role: LeaderEpoch,
     rules: ElectionRules,
 ) -> Decision {
-    let image = at.image;
-    let is_last_known = state.leader.map(|leader| leader.id).or(state.last_known_leader) == Some(me.id);
+    let change = pass_election_on(at, state, me, OfflineReason::Gone);
+    match change.or_else(|| last_copy::withdraw(at, me, MissingPart::WholeLog, last_role)) {
+        Some(change) => Decision::Write(Box::new(change)),
+        None if rules.unclean || is_last_known_leader(state, me) => Decision::Reached(Stage::LastCopy),
+        None => Decision::Reached(Stage::Pending),
+    }
+}
+
+/// Returns the change with which `me` makes another member the last known leader. That member then runs the
+/// election that compares the logs. Returns `None` unless `me` has that role, and another member can take it.
+fn pass_election_on(
+    at: PartitionRef<'_>,
+    state: &PartitionImage,
+    me: ReplicaEntry,
+    reason: OfflineReason,
+) -> Option<PartitionChange> {
+    if !is_last_known_leader(state, me) {
+        return None;
+    }
+
     let members = || state.isr.iter().chain(&state.elr);
     // There are no other members if another broker has already passed on the role of last known leader, so
     // the role never returns to that broker.
-    let others = || members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
-    let accepts_leadership = |id: &BrokerId| election::accepts_leadership(image, *id);
-    let next = if is_last_known { others().find(accepts_leadership) } else { None };
+    let mut others = members().map(|entry| entry.id).filter(|id| *id != me.id && state.replicas.contains(id));
+    let next = others.find(|id| election::accepts_leadership(at.image, *id))?;
 
-    let change = next.and_then(|next| {
-        let preconditions = [Precondition::BrokerEpochCurrent(me)].into_iter();
-        let preconditions = preconditions.chain(members::lost(image, members()));
-        at.change(preconditions.collect(), |value| {
-            value.leader = None;
-            value.leader_epoch = state.leader_epoch.next();
-            value.isr = Vec::new();
-            value.elr = Vec::new();
-            value.last_known_leader = Some(next);
-            value.why = format!("broker {} withdraws its replica: {}", me.id, OfflineReason::Gone.reason());
-        })
-    });
+    let preconditions = [Precondition::BrokerEpochCurrent(me)].into_iter();
+    at.change(preconditions.chain(members::lost(at.image, members())).collect(), |value| {
+        value.leader = None;
+        value.leader_epoch = state.leader_epoch.next();
+        value.isr = Vec::new();
+        value.elr = Vec::new();
+        value.last_known_leader = Some(next);
+        value.why = format!("broker {} withdraws its replica: {}", me.id, reason.reason());
+    })
+}
 
-    match change.or_else(|| last_copy::withdraw(at, me, MissingPart::WholeLog, last_role)) {
-        Some(change) => Decision::Write(Box::new(change)),
-        None if rules.unclean || is_last_known => Decision::Reached(Stage::LastCopy),
-        None => Decision::Reached(Stage::Pending),
-    }
+fn is_last_known_leader(state: &PartitionImage, me: ReplicaEntry) -> bool {
+    state.leader.map(|leader| leader.id).or(state.last_known_leader) == Some(me.id)
+}
+
+/// Returns the decision to write `change`. Without a change, the replica stays the last copy.
+fn write_or_stay(change: Option<PartitionChange>) -> Decision {
+    change.map_or(Decision::Reached(Stage::LastCopy), |change| Decision::Write(Box::new(change)))
 }
 
 /// Returns whether the partition record still relies on the replica of `me`: the replica is in the ISR, or it
@@ -307,6 +329,19 @@ mod tests {
         assert_eq!(decide_of(&world, 1, OfflineReason::Damaged, 1), Decision::Reached(Stage::LastCopy));
         assert_eq!(world.ballot(1, 1).unwrap().reason, ElectionReason::LastKnownLeader);
         assert_eq!(world.ballot(2, 1), None);
+    }
+
+    #[test]
+    fn damaged_first_leader_of_adopted_logs_lets_another_replica_compare_the_logs() {
+        let mut world = World::new(&[1, 2, 3]);
+        let adopted = Arc::make_mut(world.image.topics.get_mut(&topic()).unwrap());
+        let state = Arc::make_mut(&mut adopted.partitions[0]);
+        state.leader_epoch = LeaderEpoch(4);
+        state.isr[1..].iter_mut().for_each(|entry| entry.epoch = ketcd_base::types::BrokerEpoch(0));
+
+        withdraws(&mut world, 1, OfflineReason::Damaged, 2);
+        assert_eq!(world.ballot(1, 2), None);
+        assert_eq!(world.ballot(2, 2).unwrap().reason, ElectionReason::LastKnownLeader);
     }
 
     /// The power failed everywhere, and the disk of the last leader was replaced.

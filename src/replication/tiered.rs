@@ -18,8 +18,7 @@ pub fn may_lack_records(image: &ClusterImage, state: &PartitionImage, leader: Br
     let is_lost =
         |entry: &ReplicaEntry| entry.id == leader && image.replica_data(*entry) == ReplicaData::MaybeLost;
     // An undeleted topic begins with whatever logs are left.
-    let is_adopted = state.partition_epoch.get() == 0 && state.leader_epoch.get() > 0;
-    state.recovering || is_adopted || state.isr.iter().any(is_lost)
+    state.recovering || state.is_newly_adopted() || state.isr.iter().any(is_lost)
 }
 
 /// Returns the change by which `me`, the leader of `epoch`, records that it has begun or finished recovering.

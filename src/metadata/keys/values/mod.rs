@@ -414,6 +414,12 @@ impl PartitionImage {
     /// have no other mark for that, so this text must not change.
     pub const ADOPTED_WITHOUT_LOGS: &str = "adopted without its logs";
 
+    /// Whether this is the first state of a partition that has adopted stray logs, as after an undelete. Only
+    /// its leader counts as having the records, although the other replicas usually have them too.
+    pub const fn is_newly_adopted(&self) -> bool {
+        self.partition_epoch.get() == 0 && self.leader_epoch.get() > 0
+    }
+
     /// Whether an adoption has lost all logs of this partition, and no broker has led it since. Its only
     /// replica must then continue after the offsets that groups have committed, or they would skip its new
     /// records.
