@@ -334,11 +334,7 @@ mod tests {
     #[test]
     fn damaged_first_leader_of_adopted_logs_lets_another_replica_compare_the_logs() {
         let mut world = World::new(&[1, 2, 3]);
-        let adopted = Arc::make_mut(world.image.topics.get_mut(&topic()).unwrap());
-        let state = Arc::make_mut(&mut adopted.partitions[0]);
-        state.leader_epoch = LeaderEpoch(4);
-        state.isr[1..].iter_mut().for_each(|entry| entry.epoch = ketcd_base::types::BrokerEpoch(0));
-
+        world.adopts_logs();
         withdraws(&mut world, 1, OfflineReason::Damaged, 2);
         assert_eq!(world.ballot(1, 2), None);
         assert_eq!(world.ballot(2, 2).unwrap().reason, ElectionReason::LastKnownLeader);

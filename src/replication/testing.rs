@@ -4,7 +4,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 pub use ketcd_base::types::mutation::guarded;
-use ketcd_base::types::{BrokerEpoch, BrokerId, ControllerEpoch, Moment, Offset, PartitionEpoch, TopicId};
+use ketcd_base::types::{
+    BrokerEpoch, BrokerId, ControllerEpoch, LeaderEpoch, Moment, Offset, PartitionEpoch, TopicId,
+};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use ketcd_metadata::txn::partitions::{PartitionChange, Precondition};
@@ -119,6 +121,14 @@ impl World {
 
     pub fn state(&self) -> &Arc<PartitionImage> {
         &self.image.topics[&topic()].partitions[0]
+    }
+
+    /// Makes the partition one that has just adopted stray logs. Only its leader counts as having the records.
+    pub fn adopts_logs(&mut self) {
+        let topic = Arc::make_mut(self.image.topics.get_mut(&topic()).unwrap());
+        let state = Arc::make_mut(&mut topic.partitions[0]);
+        state.leader_epoch = LeaderEpoch(4);
+        state.isr[1..].iter_mut().for_each(|entry| entry.epoch = BrokerEpoch(0));
     }
 
     /// Writes the record.

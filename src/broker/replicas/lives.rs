@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use futures_util::future::BoxFuture;
-use ketcd_base::types::{BrokerEpoch, Moment, Offset, PartitionEpoch, TopicId, TopicPartition};
+use ketcd_base::types::{BrokerEpoch, Moment, PartitionEpoch, TopicId, TopicPartition};
 use ketcd_base::{error, info, warn};
 use ketcd_config::TopicConfig;
 use ketcd_metadata::image::{ClusterImage, TopicImage};
@@ -20,6 +20,7 @@ use super::damage::repair;
 use super::removal::{LogRemover, RemovalDone};
 use super::{Replicas, failed_disks};
 use crate::Broker;
+use crate::admin::topics::is_internal;
 use crate::context::BrokerContext;
 use crate::context::partitions::PartitionId;
 
@@ -125,6 +126,7 @@ impl Lives {
             me: self.cx.id(),
             first_registration: self.first_registration,
             config,
+            is_internal: is_internal(topic.name.as_str()),
             is_being_renamed: self.remover.is_renaming(topic.id),
             may_be_in_offline_dir: self.cx.log_dirs.in_offline_dir(&name).is_some(),
             may_be_short: self.replicas.losses.may_be_short(id),
@@ -160,7 +162,7 @@ impl Lives {
 
         let mut names = Vec::new();
         for topic in image.topics_or_all(Some(changed)).filter(|topic| topic.deleting) {
-            self.delete_topic(image, before, topic, unopened.remove(&topic.id).unwrap_or_default());
+            self.delete_topic(image, topic, unopened.remove(&topic.id).unwrap_or_default());
             names.extend(self.remover.note_deleted_topic(image, topic.id).then_some(topic.name.as_str()));
         }
         if !names.is_empty() {
@@ -184,13 +186,7 @@ impl Lives {
         }
     }
 
-    fn delete_topic(
-        &mut self,
-        image: &ClusterImage,
-        before: &ClusterImage,
-        topic: &TopicImage,
-        unopened: Vec<TopicPartition>,
-    ) {
+    fn delete_topic(&mut self, image: &ClusterImage, topic: &TopicImage, unopened: Vec<TopicPartition>) {
         let held = self.cx.partitions.topic_by_id(topic.id);
         let mut logs: Vec<_> = held
             .iter()
@@ -205,9 +201,7 @@ impl Lives {
 
         let can_be_undone = image.undo(topic.id).is_some();
         for replica in logs {
-            let open = replica.partition.as_ref().map(|it| (Arc::clone(it), it.log().config()));
-            let before = open.as_ref().map(|(it, config)| repair::condition(&self.cx, before, it, config));
-            self.tell(replica, Event::TopicDeleted { revision: topic.mod_revision, can_be_undone, before });
+            self.tell(replica, Event::TopicDeleted { revision: topic.mod_revision, can_be_undone });
         }
     }
 
@@ -432,10 +426,6 @@ impl Lives {
                 self.work.push(repair::run(Arc::clone(&self.replicas), Arc::clone(partition), job));
             }
             (Action::Close, Some(partition)) => partition.close(),
-            // The log's queue runs this before the renaming.
-            (Action::SkipMissingEnd, Some(partition)) => {
-                drop(partition.log().accept_damage(Some(Offset::ZERO)))
-            }
             (action, None) => debug_assert!(false, "{action:?} needs an open log"),
         }
     }

@@ -1,6 +1,7 @@
 //! The logs that exist on the disk, and the files with their topic ids, leader epochs and lists of segments.
 
 use std::io;
+use std::ops::Range;
 use std::sync::Arc;
 
 use ketcd_base::sys::Volume;
@@ -25,6 +26,12 @@ pub(crate) struct Found {
 }
 
 impl Found {
+    /// The offsets from its log start offset to its last known high watermark.
+    pub fn committed(&self, partition: &TopicPartition) -> Range<Offset> {
+        let high_watermark = self.log_dir.checkpoints.lock().get(Checkpoint::HighWatermark, partition);
+        self.log_start(partition)..offset(high_watermark)
+    }
+
     /// Its log start offset.
     pub fn log_start(&self, partition: &TopicPartition) -> Offset {
         offset(match &self.end {

@@ -26,8 +26,8 @@ use crate::removal_reason::RemovalReason;
 #[derive(Debug, Clone)]
 pub(crate) enum Disposal {
     Deleted(Deletion),
-    /// Kept as a stray with this log start offset, for this reason.
-    Stray(Offset, &'static str),
+    /// Kept as a stray for this reason. The offsets reach from the log start offset to the high watermark.
+    Stray(Range<Offset>, &'static str),
 }
 
 #[derive(Debug, Clone)]
@@ -160,6 +160,28 @@ impl LogDir {
         self.delete_partition(&permit, partition, delay_ms)
     }
 
+    /// Renames a log to a stray that remembers its `committed` offsets. A log that has lost its directory
+    /// leaves an empty stray, so that a topic which adopts it notices the loss (rule S9).
+    fn keep_as_stray(
+        &self,
+        partition: &TopicPartition,
+        topic_id: Option<TopicId>,
+        committed: &Range<Offset>,
+        why: &str,
+    ) -> io::Result<()> {
+        let directory = partition.to_string();
+        // An earlier attempt may have renamed the directory.
+        let is_renamed =
+            |id| self.renamed_strays.lock().iter().any(|stray| stray.is_of(id, partition.partition));
+        if committed.end > Offset::ZERO && topic_id.is_some_and(|id| !is_renamed(id)) {
+            self.volume.create_directory(&directory)?;
+        }
+
+        self.restore_topic_id(partition, topic_id)?;
+        strays::write_offset(&self.volume, &directory, Checkpoint::HighWatermark, partition, committed.end)?;
+        strays::keep(self, partition, committed.start, why)
+    }
+
     /// Writes the topic id of a log again if its file is damaged. Nothing else says whose a stray is.
     fn restore_topic_id(&self, partition: &TopicPartition, id: Option<TopicId>) -> io::Result<()> {
         let directory = partition.to_string();
@@ -181,9 +203,7 @@ impl LogDir {
         for Removal { partition, topic_id, disposal, .. } in removals {
             let renamed = match disposal {
                 Disposal::Deleted(deletion) => self.delete_or_set_aside(partition, deletion.clone()),
-                Disposal::Stray(log_start, why) => self
-                    .restore_topic_id(partition, *topic_id)
-                    .and_then(|()| strays::keep(self, partition, *log_start, why)),
+                Disposal::Stray(committed, why) => self.keep_as_stray(partition, *topic_id, committed, why),
             };
             if_present(renamed)?;
             self.root_dirty.store(true, Ordering::Release);

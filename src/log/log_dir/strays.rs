@@ -14,7 +14,8 @@ use super::offset_checkpoints::Checkpoint;
 use super::on_disk::{read_epochs, read_list, read_topic_id, write_topic_id};
 use crate::error::Unusable;
 use crate::format::file_names::{
-    DELETE_DIRECTORY_SUFFIX, SET_ASIDE_NOTE, STRAY_DIRECTORY_SUFFIX, aside_directory_name, partition_of_stray,
+    DELETE_DIRECTORY_SUFFIX, SET_ASIDE_NOTE, STRAY_DIRECTORY_SUFFIX, aside_directory_name, index_of_stray,
+    partition_of_stray,
 };
 use crate::format::{checkpoint, offset};
 use crate::removal_reason::{RemovalReason, UNKNOWN_END};
@@ -96,6 +97,11 @@ impl SetAside<'_> {
 }
 
 impl RenamedStray {
+    /// Whether this is a log of the partition with this topic id and number.
+    pub fn is_of(&self, topic: TopicId, index: i32) -> bool {
+        self.topic_id == Some(topic) && index_of_stray(&self.name) == Some(index)
+    }
+
     /// Reads its topic id and its note from the disk. If the id cannot be read, the stray is neither taken
     /// back nor deleted with its topic.
     pub fn read(volume: &Volume, name: String) -> Self {
@@ -174,10 +180,7 @@ fn rename_to_stray(
     from: &str,
     name: String,
 ) -> std::io::Result<()> {
-    let start = checkpoint::encode_offsets([(partition, log_start.get())].into_iter());
-    let write = |kind: Checkpoint| {
-        log_dir.volume.write_atomically(&format!("{from}/{}", kind.file()), start.as_bytes())
-    };
+    let write = |kind| write_offset(&log_dir.volume, from, kind, partition, log_start);
     write(Checkpoint::LogStart)?;
 
     // A topic that adopts it may not be compacted. Its recovery would take the first gap for the end of the
@@ -191,6 +194,18 @@ fn rename_to_stray(
     let stray = RenamedStray::read(&log_dir.volume, name);
     log_dir.renamed_strays.lock().push(stray);
     Ok(())
+}
+
+/// Writes a checkpoint with one entry into the `directory` of a log that becomes a stray.
+pub(crate) fn write_offset(
+    volume: &Volume,
+    directory: &str,
+    kind: Checkpoint,
+    partition: &TopicPartition,
+    offset: Offset,
+) -> std::io::Result<()> {
+    let file = checkpoint::encode_offsets([(partition, offset.get())].into_iter());
+    volume.write_atomically(&format!("{directory}/{}", kind.file()), file.as_bytes())
 }
 
 /// Reads a checkpoint in the directory of a stray. It has one entry, under the log's old name.

@@ -357,7 +357,9 @@ impl LogDirs {
                 return Err(OpenError::AlreadyOpen { partition: partition.to_string() });
             }
             Some(other) => {
-                let disposal = |other: &Log| Disposal::Stray(other.log_start_offset(), NAME_IS_TAKEN);
+                let disposal = |other: &Log| {
+                    Disposal::Stray(other.log_start_offset()..other.high_watermark(), NAME_IS_TAKEN)
+                };
                 drop(self.close_and_remove(&mut logs, &other, disposal));
             }
             None => {}

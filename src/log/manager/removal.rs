@@ -107,7 +107,7 @@ impl LogDirs {
         // The log's queue runs this first. If it fails, a later use recovers the log.
         drop(log.close_files());
         self.close_and_remove(&mut self.shared.logs.lock(), log, move |log| {
-            Disposal::Stray(log.log_start_offset(), why)
+            Disposal::Stray(log.log_start_offset()..log.high_watermark(), why)
         })
     }
 
@@ -117,7 +117,7 @@ impl LogDirs {
         partition: &TopicPartition,
         why: &'static str,
     ) -> MaybeFuture<Result<(), Unusable>> {
-        self.remove_unopened(partition, |found| Disposal::Stray(found.log_start(partition), why))
+        self.remove_unopened(partition, |found| Disposal::Stray(found.committed(partition), why))
     }
 
     fn remove_unopened(

@@ -263,7 +263,7 @@ impl LogDirs {
         found: Found,
     ) -> Option<(Arc<LogDir>, ClosedLogState)> {
         if found.topic_id.is_some_and(|id| id != topic_id) {
-            let disposal = Disposal::Stray(found.log_start(partition), NAME_IS_TAKEN);
+            let disposal = Disposal::Stray(found.committed(partition), NAME_IS_TAKEN);
             // The new log waits for this removal, which also logs its errors.
             drop(self.remove_found(partition, &found, disposal));
             return None;

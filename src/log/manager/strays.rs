@@ -19,12 +19,12 @@ use super::{LogDirs, housekeeping};
 use crate::background::io_threads::Work;
 use crate::error::{OpenError, Unusable};
 use crate::format::file_names::{index_of_stray, partition_of_stray};
-use crate::log_dir::LogDir;
 use crate::log_dir::offset_checkpoints::{Checkpoint, Offsets};
 use crate::log_dir::on_disk::{Found, clear_list, read_topic_id, write_topic_id};
 use crate::log_dir::strays::{
     Extent, NAME_IS_TAKEN, RenamedStray, SetAsideNote, extent_on_disk, keep, read_offset,
 };
+use crate::log_dir::{LogDir, gate};
 use crate::partition_log::Log;
 use crate::removal_reason::RemovalReason;
 
@@ -121,9 +121,7 @@ impl LogDirs {
     ) -> Result<Option<Found>, OpenError> {
         self.set_aside_under_other_name(partition, topic_id)?;
         for log_dir in &self.shared.log_dirs {
-            let is_it = |stray: &&RenamedStray| {
-                stray.topic_id == Some(topic_id) && index_of_stray(&stray.name) == Some(partition.partition)
-            };
+            let is_it = |stray: &&RenamedStray| stray.is_of(topic_id, partition.partition);
             let Some(RenamedStray { name, .. }) = log_dir.renamed_strays.lock().iter().find(is_it).cloned()
             else {
                 continue;
@@ -131,7 +129,9 @@ impl LogDirs {
             let failed = |source| OpenError::Io { path: log_dir.path().join(&name), source };
             // ORDER: store the start offset before the rename: a crash must not restore deleted records.
             log_dir.forget([partition].into_iter()).map_err(failed)?;
-            for kind in [Checkpoint::LogStart, Checkpoint::Cleaner] {
+            let lost_end =
+                lacks_end(&log_dir.volume, &name).map_err(failed)?.then_some(Checkpoint::HighWatermark);
+            for kind in [Checkpoint::LogStart, Checkpoint::Cleaner].into_iter().chain(lost_end) {
                 let Some(offset) = read_offset(&log_dir.volume, &name, kind).map_err(failed)? else {
                     continue;
                 };
@@ -143,6 +143,8 @@ impl LogDirs {
             log_dir.volume.rename(&name, &partition.to_string()).map_err(failed)?;
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);
+            let remembered = format!("{partition}/{}", Checkpoint::HighWatermark.file());
+            gate::remove_other_file(&log_dir.volume, &remembered).map_err(failed)?;
             info!(
                 %partition, %topic_id, stray = name,
                 "the topic of a stray log is in etcd again; the log is no longer a stray"
@@ -250,4 +252,11 @@ fn size_of_files(volume: &Volume, directory: &str) -> u64 {
     let entries = volume.list(directory).ok().flatten().unwrap_or_default();
     let size = |name: String| volume.file_size(&format!("{directory}/{name}")).ok().flatten();
     entries.into_iter().filter_map(|entry| size(entry.name)).sum()
+}
+
+/// Returns whether the files of a renamed stray end before the high watermark that it remembers. Recovery then
+/// needs that offset to notice the loss. An intact log gets its high watermark from its new leader.
+fn lacks_end(volume: &Arc<Volume>, stray: &str) -> io::Result<bool> {
+    let Some(committed) = read_offset(volume, stray, Checkpoint::HighWatermark)? else { return Ok(false) };
+    Ok(extent_on_disk(volume, stray)?.end.get() < committed)
 }

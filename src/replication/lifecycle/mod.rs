@@ -129,9 +129,8 @@ pub enum Event<'a> {
     ImageApplied { at: PartitionRef<'a>, me: BrokerId },
     /// etcd has answered [`Action::Confirm`] for `epoch`, or has failed to. `at` is in the newest image.
     EtcdAnswered { at: PartitionRef<'a>, epoch: PartitionEpoch, is_current: bool },
-    /// The topic was marked as deleted at this revision of etcd. If the log is open, `before` shows it with
-    /// the last image that had the topic.
-    TopicDeleted { revision: i64, can_be_undone: bool, before: Option<Condition<'a>> },
+    /// The topic was marked as deleted at this revision of etcd.
+    TopicDeleted { revision: i64, can_be_undone: bool },
     /// The topic has got another name, by a restore or by an undelete.
     TopicRenamed,
     /// etcd was restored to an earlier state.
@@ -192,8 +191,6 @@ pub enum Action {
 
     /// End the replica's role permanently, and keep its files.
     Close,
-    /// Cover the offsets of the log's missing end with empty batches, before the log becomes a stray.
-    SkipMissingEnd,
     /// Ask etcd whether the partition record still has this epoch, and report [`Event::EtcdAnswered`].
     Confirm(PartitionEpoch),
     /// Delete the log. If it has missed `unclean_election`, keep the records that the winner may lack.
@@ -239,9 +236,7 @@ impl Life {
             Event::FoundOnDisk { at, me, is_after_restore } => self.note_found(at, me, is_after_restore),
             Event::ImageApplied { at, me } => self.ask_whether_moved(at, me),
             Event::EtcdAnswered { at, epoch, is_current } => self.delete_if_confirmed(at, epoch, is_current),
-            Event::TopicDeleted { revision, can_be_undone, before } => {
-                self.end_with_topic(revision, can_be_undone, before.as_ref())
-            }
+            Event::TopicDeleted { revision, can_be_undone } => self.end_with_topic(revision, can_be_undone),
             Event::TopicRenamed => self.keep_unassigned(),
             Event::EtcdRestored => self.note_restore(),
         }

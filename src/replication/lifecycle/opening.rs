@@ -28,6 +28,8 @@ pub struct Assignment<'a> {
     /// have begun again.
     pub first_registration: BrokerEpoch,
     pub config: &'a Arc<TopicConfig>,
+    /// Whether a coordinator keeps its state in the topic. Such a log cannot wait for the coordinators.
+    pub is_internal: bool,
     /// Whether logs of the topic are being renamed to strays. Such a log cannot be found meanwhile.
     pub is_being_renamed: bool,
     /// Whether a log directory could not be opened, and no other one has the log.
@@ -83,8 +85,15 @@ impl Life {
         let is_from_backup = image.is_from_backup(topic, state);
         // A restore from the bucket begins on empty disks.
         let starts_on_empty_disk = is_from_backup && image.is_restored_from_bucket();
+        // An undelete gives groups their offsets back, but takes whatever log is left.
+        let adopts_only_copy = state.is_newly_adopted()
+            && state.has_one_copy()
+            && !was_here
+            && !is_added
+            && !assignment.is_internal;
         // A mirror gets its lost records again (rule M5).
-        let may_be_short = assignment.may_be_short && !assignment.config.is_mirror && !is_from_backup;
+        let may_be_short =
+            (assignment.may_be_short || adopts_only_copy) && !assignment.config.is_mirror && !is_from_backup;
         self.place = Place::Opening { may_be_short };
         vec![Action::Open {
             config: Arc::clone(assignment.config),

@@ -24,8 +24,7 @@ use ketcd_metadata::image::PartitionImage;
 use ketcd_metadata::keys::Key;
 use ketcd_metadata::txn::partition_ref::PartitionRef;
 
-use super::repair_steps::Cause;
-use super::{Action, Condition, Life, Place, StrayReason};
+use super::{Action, Life, Place, StrayReason};
 
 impl Life {
     pub(super) fn unassign(&mut self, used: PartitionEpoch) -> Vec<Action> {
@@ -97,23 +96,15 @@ impl Life {
         }
     }
 
-    pub(super) fn end_with_topic(
-        &mut self,
-        revision: i64,
-        can_be_undone: bool,
-        before: Option<&Condition<'_>>,
-    ) -> Vec<Action> {
-        let mut actions = Vec::from_iter(self.is_hosted().then_some(Action::Close));
-        if can_be_undone {
-            // A stray does not remember that it lacks its end, so an undelete would use those offsets again.
-            actions.extend(before.is_some_and(lacks_end_of_only_copy).then_some(Action::SkipMissingEnd));
-            actions.push(Action::KeepAsStray(StrayReason::MayComeBack));
+    pub(super) fn end_with_topic(&mut self, revision: i64, can_be_undone: bool) -> Vec<Action> {
+        let close = self.is_hosted().then_some(Action::Close);
+        let removal = if can_be_undone {
+            Action::KeepAsStray(StrayReason::MayComeBack)
         } else {
-            let reason = RemovalReason::TopicDeleted { revision };
-            actions.push(Action::Delete { reason, unclean_election: None });
-        }
+            Action::Delete { reason: RemovalReason::TopicDeleted { revision }, unclean_election: None }
+        };
         self.place = Place::Removed;
-        actions
+        close.into_iter().chain([removal]).collect()
     }
 
     /// Ends the wait of an unassigned replica for its deletion, because no partition record proves any more
@@ -141,11 +132,6 @@ impl Life {
     const fn has_open_log(&self) -> bool {
         matches!(self.place, Place::Hosted | Place::Unassigned { used: Some(_), .. })
     }
-}
-
-fn lacks_end_of_only_copy(condition: &Condition<'_>) -> bool {
-    let lacks_end = condition.fault.is_some_and(|fault| matches!(fault.cause, Cause::MissingEnd { .. }));
-    lacks_end && condition.must_skip_consumed_offsets()
 }
 
 /// Returns the partition record, or `None` if it is missing or unreadable. For an unreadable record, the

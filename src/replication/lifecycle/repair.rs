@@ -128,7 +128,7 @@ impl Condition<'_> {
     /// Returns whether the replica must skip the offsets that groups have consumed when it gives up its end.
     /// Replicas of a replicated partition compare leader epochs instead, and a mirror gets the same records
     /// again (rule M5).
-    pub(super) fn must_skip_consumed_offsets(&self) -> bool {
+    fn must_skip_consumed_offsets(&self) -> bool {
         !self.config.is_mirror && self.at.found().is_some_and(|(_, state)| state.has_one_copy())
     }
 }

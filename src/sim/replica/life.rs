@@ -50,6 +50,7 @@ impl Replica {
             me,
             first_registration: BrokerEpoch(0),
             config: &CONFIG,
+            is_internal: false,
             is_being_renamed: false,
             may_be_in_offline_dir: false,
             may_be_short: false,

@@ -351,3 +351,22 @@ fn trimmed_log_whose_segments_are_gone_after_a_kill_lacks_its_end() {
         assert!(matches!(opened, Err(Unusable::EndMissing { .. })), "{loses_folder} {deletes_segment}");
     }
 }
+
+#[test]
+fn log_that_becomes_a_stray_without_its_files_lacks_its_end_when_it_is_adopted() {
+    for loses_folder in [true, false] {
+        let fixture = registered();
+        let log = fixture.log(config());
+        append_ok(&log, batch(1, &[b"lost"]));
+        commit_all(&log);
+        if loses_folder {
+            fs::remove_dir_all(fixture.path().join("t-0")).unwrap();
+        } else {
+            remove_all(&fixture, ".log");
+        }
+
+        fixture.dirs().keep_log(&log, "a test").wait_blocking().unwrap();
+        let opened = fixture.log_of("adopted", 0, config()).ready().wait_blocking();
+        assert!(matches!(opened, Err(Unusable::EndMissing { known, .. }) if known == at(1)), "{opened:?}");
+    }
+}

@@ -37,6 +37,7 @@ fn assignment<'a>(world: &'a World, config: &'a Arc<TopicConfig>) -> Assignment<
         me: id(ME),
         first_registration: ketcd_base::types::BrokerEpoch(world.revision + 1),
         config,
+        is_internal: false,
         is_being_renamed: false,
         may_be_in_offline_dir: false,
         may_be_short: false,

@@ -85,6 +85,29 @@ fn opened_log_is_lost_or_short_or_simply_serves() {
 }
 
 #[test]
+fn only_copy_is_compared_with_the_committed_offsets_when_it_is_adopted() {
+    // replicas, is internal, was adopted during this process, is compared
+    let table: [(&[i32], _, _, _); 4] = [
+        (&[ME], false, true, true),
+        (&[ME, 1], false, true, false),
+        (&[ME], true, true, false),
+        (&[ME], false, false, false),
+    ];
+    for (row, (replicas, is_internal, is_new, is_compared)) in table.into_iter().enumerate() {
+        let mut world = World::new(replicas);
+        world.adopts_logs();
+        let config = Arc::default();
+        let usual = assignment(&world, &config);
+        let first_registration = if is_new { BrokerEpoch(1) } else { usual.first_registration };
+
+        let mut life = Life::unopened();
+        life.step(Event::Assigned(Assignment { is_internal, first_registration, ..usual }), NOW);
+        let actions = life.step(Event::Opened { lacks_files: false }, NOW);
+        assert_eq!(actions == [Action::SkipToCommitted], is_compared, "{row}");
+    }
+}
+
+#[test]
 fn log_that_cannot_be_opened_is_tried_again() {
     let mut life = Life::unopened();
     assign(&mut life, &[]);

@@ -2,7 +2,6 @@ use ketcd_base::types::mutation::{Mutation, guarded};
 use ketcd_metadata::keys::Key;
 
 use super::*;
-use crate::lifecycle::repair_steps::Cause;
 
 type Edit = fn(&mut World);
 
@@ -143,27 +142,8 @@ fn log_of_a_deleted_topic_is_kept_while_the_deletion_can_be_undone() {
         Action::Delete { reason: RemovalReason::TopicDeleted { revision: 9 }, unclean_election: None };
     for (can_be_undone, removal) in [(true, Action::KeepAsStray(StrayReason::MayComeBack)), (false, deleted)]
     {
-        let end =
-            |mut life: Life| life.step(Event::TopicDeleted { revision: 9, can_be_undone, before: None }, NOW);
+        let end = |mut life: Life| life.step(Event::TopicDeleted { revision: 9, can_be_undone }, NOW);
         assert_eq!(end(Life::hosted()), [Action::Close, removal.clone()]);
         assert_eq!([end(Life::unopened()), end(moved_away().1)].concat(), [removal.clone(), removal]);
-    }
-}
-
-#[test]
-fn only_copy_of_a_deleted_topic_keeps_the_offsets_of_its_missing_end() {
-    let missing_end = Cause::MissingEnd { known: crate::testing::at(41) };
-    let config = TopicConfig::default();
-    for (replicas, cause, skips) in
-        [(&[2][..], missing_end, true), (&[1, 2], missing_end, false), (&[2], Cause::HoleInClosedLog, false)]
-    {
-        let world = World::new(replicas);
-        let fault = Some(Fault { cause, from: crate::testing::at(0) });
-        let before = Some(Condition { fault, ..condition(&world, &config) });
-
-        let actions =
-            Life::hosted().step(Event::TopicDeleted { revision: 9, can_be_undone: true, before }, NOW);
-        assert_eq!(actions.get(1) == Some(&Action::SkipMissingEnd), skips, "{replicas:?} {cause:?}");
-        assert_eq!(actions.last(), Some(&Action::KeepAsStray(StrayReason::MayComeBack)));
     }
 }
