@@ -30,14 +30,20 @@ use super::members;
 pub struct ComparedLog {
     /// The newest leader epoch and the end offset of the log, or of the intact records in it.
     pub extent: Extent,
+    /// The log start offset, or 0 if it is unknown. Of two logs with the same extent, the one that starts
+    /// later leads, because the other has missed a deletion of records.
+    pub start: Offset,
     /// Whether the log is online, so that the broker could lead with it.
     pub may_lead: bool,
 }
 
 impl ComparedLog {
     /// The report of a broker that has no log of the partition, or a log that was never used.
-    pub const NONE: Self =
-        Self { extent: Extent { leader_epoch: LeaderEpoch(-1), end: Offset::ZERO }, may_lead: true };
+    pub const NONE: Self = Self {
+        extent: Extent { leader_epoch: LeaderEpoch(-1), end: Offset::ZERO },
+        start: Offset::ZERO,
+        may_lead: true,
+    };
 
     /// The report of a broker whose log is gone or cannot be read.
     pub const OFFLINE: Self = Self { may_lead: false, ..Self::NONE };
@@ -108,7 +114,8 @@ pub fn elect(at: PartitionRef<'_>, rules: ElectionRules, logs: &ComparedLogs) ->
     let complete = equals.filter(|(live, log)| log.extent == best && !live.stopping);
     // An offline log is the last choice. If it wins, it is treated like any last copy that is damaged or
     // gone.
-    let (live, _) = complete.min_by_key(|(live, log)| (!log.may_lead, !live.accepts_leadership()))?;
+    let (live, _) =
+        complete.min_by_key(|(live, log)| (!log.may_lead, Reverse(log.start), !live.accepts_leadership()))?;
     let leader = ReplicaEntry { id: live.id, epoch: live.epoch };
 
     at.change_restored(vec![Precondition::BrokerEpochCurrent(leader)], |value| {
@@ -216,7 +223,7 @@ mod tests {
     fn logs(ends: &[(i32, i32, i64)]) -> ComparedLogs {
         let log = |epoch, end| {
             let extent = Extent { leader_epoch: LeaderEpoch(epoch), end: at(end) };
-            ComparedLog { extent, may_lead: true }
+            ComparedLog { extent, ..ComparedLog::NONE }
         };
         ends.iter().map(|(broker, epoch, end)| (id(*broker), log(*epoch, *end))).collect()
     }
@@ -246,6 +253,17 @@ mod tests {
 
     fn elected(world: &World, rules: ElectionRules, ends: &[(i32, i32, i64)]) -> Option<PartitionChange> {
         elect(world.image.at(topic(), 0), rules, &logs(ends))
+    }
+
+    #[test]
+    fn replica_that_has_missed_a_trim_does_not_win_against_an_equally_long_log() {
+        let world = after_restore();
+        let mut logs = logs(&[(1, 5, 90), (2, 5, 90), (3, 5, 89)]);
+        for trimmed in [2, 3] {
+            logs.get_mut(&id(trimmed)).unwrap().start = at(80);
+        }
+        let change = elect(world.image.at(topic(), 0), rules(1, false), &logs).unwrap();
+        assert_eq!(change.value.value.leader, Some(world.me(2)));
     }
 
     #[test]

@@ -144,8 +144,10 @@ pub(super) fn add_report(
     broker: BrokerId,
     report: Vec<RestoredLog>,
 ) {
-    for RestoredLog { topic_id, partition, leader_epoch, end_offset: end, may_lead } in report {
-        let log = ComparedLog { extent: Extent { leader_epoch, end }, may_lead };
+    for RestoredLog { topic_id, partition, leader_epoch, start_offset: start, end_offset: end, may_lead } in
+        report
+    {
+        let log = ComparedLog { extent: Extent { leader_epoch, end }, start, may_lead };
         logs.entry((topic_id, partition)).or_default().insert(broker, log);
     }
 }
@@ -197,6 +199,6 @@ fn log_for_election(partition: &Arc<Partition>) -> Option<ComparedLog> {
 
 pub(super) const fn restored_log(id: PartitionId, log: ComparedLog) -> RestoredLog {
     let (topic_id, partition) = id;
-    let ComparedLog { extent, may_lead } = log;
-    RestoredLog { topic_id, partition, leader_epoch: extent.leader_epoch, end_offset: extent.end, may_lead }
+    let ComparedLog { extent: Extent { leader_epoch, end }, start, may_lead } = log;
+    RestoredLog { topic_id, partition, leader_epoch, start_offset: start, end_offset: end, may_lead }
 }

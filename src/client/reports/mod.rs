@@ -356,6 +356,9 @@ pub struct RestoredLog {
     pub topic_id: TopicId,
     pub partition: i32,
     pub leader_epoch: LeaderEpoch,
+    /// It is 0 if the broker does not report it.
+    #[serde(default)]
+    pub start_offset: Offset,
     pub end_offset: Offset,
     pub may_lead: bool,
 }

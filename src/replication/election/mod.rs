@@ -118,7 +118,7 @@ impl Ballot {
         let replicas = record.replicas.iter().filter_map(|id| image.brokers.get(id).zip(logs.get(id)));
         let able = replicas.filter(|(live, log)| log.may_lead && !live.stopping);
         let best = able.min_by_key(|(live, log)| {
-            (Reverse(log.extent), Some(live.id) != candidate, !live.accepts_leadership())
+            (Reverse((log.extent, log.start)), Some(live.id) != candidate, !live.accepts_leadership())
         });
 
         if let Some((live, _)) = best

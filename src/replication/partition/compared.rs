@@ -25,6 +25,6 @@ impl Partition {
             leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)),
             end: damaged.unwrap_or_else(|| log.log_end_offset()),
         };
-        Some(ComparedLog { extent, may_lead: self.offline_state().is_none() })
+        Some(ComparedLog { extent, start: log.log_start_offset(), may_lead: self.offline_state().is_none() })
     }
 }

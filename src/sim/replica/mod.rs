@@ -188,7 +188,7 @@ impl Replica {
             None => (self.log.end(), self.log.latest_epoch()),
         };
         let extent = Extent { leader_epoch: leader_epoch.unwrap_or(LeaderEpoch(-1)), end };
-        ComparedLog { extent, may_lead: !self.is_out_of_service() }
+        ComparedLog { extent, start: Offset::ZERO, may_lead: !self.is_out_of_service() }
     }
 
     /// Applies the role that the image assigns to this broker.

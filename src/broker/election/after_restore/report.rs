@@ -74,9 +74,12 @@ impl AfterRestore {
         let strays = self.renamed_strays().into_iter();
         for (partition, stray) in strays.filter(|((id, _), _)| image.topic_by_id(*id).is_some()) {
             let log = match logs.get(&partition) {
-                None => {
-                    self.cx.log_dirs.extent(&stray).ok().map(|extent| ComparedLog { extent, may_lead: true })
-                }
+                None => self
+                    .cx
+                    .log_dirs
+                    .extent(&stray)
+                    .ok()
+                    .map(|extent| ComparedLog { extent, ..ComparedLog::NONE }),
                 // Only a restart puts a stray in the place of a new, empty log.
                 Some(Some(log)) if !log.exists() => None,
                 Some(_) => continue,
@@ -136,7 +139,7 @@ fn settled_log(partition: &Arc<Partition>) -> Option<ComparedLog> {
         Some((OfflineReason::Gone, _)) => Some(ComparedLog::OFFLINE),
         // The log cannot be opened before the election has shown whether another replica has its end.
         Some((OfflineReason::Shortened, _)) => {
-            Some(ComparedLog { extent: partition.log().extent_before_missing_end()?, may_lead: false })
+            Some(ComparedLog { extent: partition.log().extent_before_missing_end()?, ..ComparedLog::OFFLINE })
         }
         _ if has_no_leader && partition.log().is_settled() => partition.compared_log(),
         _ => None,
