@@ -144,7 +144,8 @@ impl LogDirs {
             log_dir.renamed_strays.lock().retain(|other| other.name != name);
             log_dir.root_dirty.store(true, Ordering::Release);
             let remembered = format!("{partition}/{}", Checkpoint::HighWatermark.file());
-            gate::remove_other_file(&log_dir.volume, &remembered).map_err(failed)?;
+            // The log must not be missed because of this file, which is written again for the next stray.
+            let _ = gate::remove_other_file(&log_dir.volume, &remembered);
             info!(
                 %partition, %topic_id, stray = name,
                 "the topic of a stray log is in etcd again; the log is no longer a stray"
