@@ -280,8 +280,9 @@ fn data_that_is_removed_under_a_running_broker_does_not_block_the_next_start() {
         assert!(!laptop.0.path().join("data").exists(), "{options}: the folder is back");
     }
 
-    let script = "echo hi | ketcd topic produce t && until rm -rf data/*; do :; done; ketcd topic create \
-        late --timeout 2s; true";
+    // The first pass misses a file that the broker writes before it can see that the others are gone.
+    let script = "echo hi | ketcd topic produce t && for pass in 1 2; do until rm -rf data/*; do :; done; \
+        done; ketcd topic create late --timeout 2s; true";
     assert_eq!(laptop.run(&format!("{} -- sh -c '{script}'", dev(""))).0, 0);
     let (code, text) = laptop.run(&format!("{} -- ketcd topic list -o json", dev("")));
     assert!(code == 0 && text.starts_with("[]"), "{text}");
