@@ -1,6 +1,6 @@
 //! DeleteRecords (key 21), v0-2. Moves the log start offset; -1 means up to the high watermark (KIP-107).
-//! Responds when all running replicas that could be elected have moved theirs: otherwise the records could
-//! return with a new leader.
+//! Responds when all running replicas that could be elected have moved theirs, and etcd names the offline
+//! ones. Otherwise the records could return with a new leader.
 
 use std::ops::Range;
 
@@ -116,10 +116,12 @@ async fn delete(
 
     let image = broker.image();
     let unclean = image.topic(topic).is_some_and(|topic| broker.cx.election_rules(&image, topic).unclean);
+    let timed_out =
+        || ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet");
     let low_watermark =
-        partition.deleted_everywhere(before, unclean, deadline.remaining()).await.ok_or_else(|| {
-            ApiError::new(ErrorCode::RequestTimedOut, "not all replicas have deleted the records yet")
-        })?;
+        partition.deleted_everywhere(before, unclean, deadline.remaining()).await.ok_or_else(timed_out)?;
+    let noted = broker.replicas.note_missed_trim(&partition, before);
+    tokio::time::timeout(deadline.remaining(), noted).await.map_err(|_| timed_out())?;
     partition.check_leader(None)?;
     Ok(low_watermark.min(partition.start_or_zero()))
 }

@@ -8,7 +8,7 @@
 //! | files | subject |
 //! |---|---|
 //! | `lives.rs` | passes events to each replica's [life](ketcd_replication::lifecycle), and acts for it |
-//! | `isr.rs`, `links.rs`, `offline.rs` | write changes of partition records to etcd |
+//! | `isr.rs`, `links.rs`, `offline.rs`, `trims.rs` | write changes of partition records to etcd |
 //! | `failed_disks.rs`, `full_followers.rs` | announce bad disks; free space on full disks |
 //! | `damage/`, `committed.rs` | run the jobs of repairs, and report lost records |
 //! | `removal.rs`, `set_aside.rs` | delete logs that are no longer needed |
@@ -23,6 +23,7 @@ pub(super) mod lives;
 mod offline;
 mod removal;
 pub(super) mod set_aside;
+mod trims;
 
 use std::sync::Arc;
 

@@ -23,9 +23,9 @@ pub use record::{Record, VALUE_VERSION, ValueError};
 pub use restored::{HeldValue, Position, Setting, UNFINISHED, first_after_rollback};
 pub use values::{
     AclsValue, AssignmentEpochs, AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, BrokerMetaValue,
-    CandidateValue, ClusterValue, ConfigValue, CutOffLeader, Endpoint, Levels, OriginalAssignment,
-    PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TierOffsets, TopicNameValue, TopicValue,
-    UndeleteInfo,
+    CandidateValue, ClusterValue, ConfigValue, CutOffLeader, Endpoint, Levels, MissedTrim,
+    OriginalAssignment, PartitionImage, ProducerIdsValue, ReplicaEntry, Substitute, TierOffsets,
+    TopicNameValue, TopicValue, UndeleteInfo,
 };
 
 /// A decoded key of the cluster.

@@ -466,6 +466,13 @@ impl Leader {
         self.deleted_before = self.deleted_before.max(before);
     }
 
+    /// Returns the other members of the ISR and the ELR that may still have records before `offset`.
+    pub fn electable_before(&self, offset: Offset) -> Vec<ReplicaEntry> {
+        let members = self.committed.isr.iter().chain(&self.committed.elr).copied();
+        let begins_later = |id| self.follower(id).is_some_and(|follower| follower.log_start >= offset);
+        members.filter(|entry| entry.id != self.me.id && !begins_later(entry.id)).collect()
+    }
+
     /// Returns the lowest log start offset of the registered replicas that could be elected. These are the
     /// members of the maximal ISR and of the ELR, or all replicas if the topic allows `unclean` elections.
     /// `own` is the leader's log start offset.

@@ -37,6 +37,7 @@ mod roles;
 mod tests;
 mod tiered;
 mod transition;
+mod trims;
 
 use std::fmt;
 use std::sync::atomic::{AtomicBool, AtomicI32, AtomicI64};

@@ -199,7 +199,9 @@ impl Partition {
             self.may_be_behind_bucket(applied).then_some(tier)
         });
         let restores = leads.as_ref().and_then(|applied| self.due_restore(applied));
-        let is_ready = waits_for.is_none() && restores.is_none() && self.least_end.lock().is_none();
+        let must_trim = leads.as_ref().is_some_and(|applied| self.due_trim(applied).is_some());
+        let is_ready =
+            waits_for.is_none() && restores.is_none() && !must_trim && self.least_end.lock().is_none();
 
         let start = Start { id: Arc::default(), leads: leads.map(Box::new), waits_for, restores };
         let id = Arc::clone(&start.id);
@@ -289,18 +291,22 @@ impl Partition {
     fn settle(self: &Arc<Self>, id: &Arc<RoleTransition>) -> MaybeFuture<Result<(), Unusable>> {
         let waits_for = match &*self.active.lock() {
             ActiveRole::Starting(start) if Arc::ptr_eq(&start.id, id) => {
-                (start.waits_for.clone(), start.restores.clone())
+                let trim = start.leads.as_ref().and_then(|applied| self.due_trim(applied));
+                (start.waits_for.clone(), start.restores.clone(), trim)
             }
-            _ => (None, None),
+            _ => (None, None, None),
         };
         // Until the role has begun, every caller waits for the appends of the earlier role: no caller may
         // begin the role while others still wait.
         let settle_log = || match waits_for {
-            (Some(leader), _) => {
+            (Some(leader), ..) => {
                 MaybeFuture::Pending(Box::pin(Arc::clone(self).catch_up_with_bucket(leader)))
             }
-            (_, Some(restore)) => {
+            (_, Some(restore), _) => {
                 MaybeFuture::Pending(Box::pin(Arc::clone(self).append_backup(restore, Arc::downgrade(id))))
+            }
+            (.., Some(before)) => {
+                MaybeFuture::Pending(Box::pin(Arc::clone(self).repeat_trim(before, Arc::downgrade(id))))
             }
             _ if self.is_settled() => self.log.ready(),
             _ => self.log.settled(),

@@ -401,6 +401,9 @@ pub struct PartitionImage {
     /// Set only in the record with which a leader hands over because it reaches too few replicas (rule L15).
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub cut_off: Option<CutOffLeader>,
+    /// The last trim that an electable replica has missed because it was offline (rule L18).
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub missed_trim: Option<Box<MissedTrim>>,
     /// Why the record was last changed, for people. Only [`Self::was_adopted_without_logs`] reads it.
     #[serde(default)]
     pub why: String,
@@ -439,6 +442,26 @@ pub struct CutOffLeader {
     pub id: BrokerId,
     /// The leader epoch of its successor. Release 0.7.0 copies this value into the records of later epochs.
     pub next_epoch: LeaderEpoch,
+}
+
+/// A deletion of records that was acknowledged while some replicas in the ISR or the ELR were offline.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct MissedTrim {
+    /// The records before this offset are deleted.
+    pub before: Offset,
+    /// The epoch of the leader that has deleted them.
+    pub leader_epoch: LeaderEpoch,
+    /// The replicas that may still have them.
+    pub by: Vec<ReplicaEntry>,
+}
+
+impl MissedTrim {
+    /// Whether each replica that has missed `other` deletes those records anyway because of this trim.
+    pub fn covers(&self, other: &Self) -> bool {
+        self.leader_epoch == other.leader_epoch
+            && self.before >= other.before
+            && other.by.iter().all(|entry| self.by.contains(entry))
+    }
 }
 
 /// What shows a new leader that a manifest is outdated (rule R7). Neither offset follows the commits, so etcd

@@ -107,6 +107,11 @@ fn values_survive_encoding() {
         manifest_in: Some(0),
         tier_offsets: Some(TierOffsets { copied_end: Offset::ZERO.advance(6), ..TierOffsets::default() }),
         cut_off: Some(CutOffLeader { id: BrokerId(2), next_epoch: LeaderEpoch(4) }),
+        missed_trim: Some(Box::new(MissedTrim {
+            before: Offset::ZERO.advance(8),
+            leader_epoch: LeaderEpoch(4),
+            by: vec![entry(2, 11)],
+        })),
         why: "test".into(),
         partition_epoch: PartitionEpoch(0),
     });

@@ -11,6 +11,7 @@ use futures_util::future::BoxFuture;
 use ketcd_base::types::{MaybeFuture, Producer, ProducerEpoch, ProducerId, TopicName};
 use ketcd_log::testing::{Fixture, NOW, at, batch, config, hold_recoveries, idempotent};
 use ketcd_log::{AppendOptions, Extent, Origin};
+use ketcd_metadata::keys::MissedTrim;
 use ketcd_protocol::records::marker::EndMarker;
 use support::{FileFault, in_time};
 
@@ -397,4 +398,37 @@ fn empty_follower_that_begins_later_is_refused_only_if_it_cannot_be_elected() {
     let is_refused =
         |id| leader.partition.fetched_by_follower(leader.world.me(id), position, at(1), epoch).is_err();
     assert_eq!([2, 3, 4].map(is_refused), [false, false, true]);
+}
+
+#[test]
+fn leader_names_the_electable_replicas_that_have_missed_a_trim() {
+    let mut leader = Replica::leading(&[1, 2, 3, 4]);
+    leader.world.write(|state| state.elr = vec![state.isr.split_off(2)[0]]);
+    leader.apply();
+    let position = FetchPosition { offset: at(1), last_fetched_epoch: Some(LeaderEpoch(0)) };
+    leader.partition.fetched_by_follower(leader.world.me(2), position, at(1), Some(LeaderEpoch(0))).unwrap();
+
+    let change = leader.partition.note_missed_trim(&leader.world.image, at(1)).unwrap();
+    leader.world.submit(&change);
+    assert_eq!(leader.world.state().missed_trim.as_ref().unwrap().by, [leader.world.me(3)]);
+    assert_eq!(leader.partition.note_missed_trim(&leader.world.image, at(1)), None);
+}
+
+#[test]
+fn new_leader_repeats_a_missed_trim_only_if_its_offsets_still_have_the_same_records() {
+    // the replica that has missed it, the epoch of the last unclean election, the resulting log start
+    for (missed_by, unclean_epoch, start) in [(1, None, 1), (1, Some(1), 1), (1, Some(2), 0), (3, None, 0)] {
+        let mut replica = Replica::leading(&[1, 2, 3]);
+        replica.next_epoch(2);
+        let by = vec![replica.world.me(missed_by)];
+        replica.world.write(|state| {
+            state.missed_trim =
+                Some(Box::new(MissedTrim { before: at(1), leader_epoch: LeaderEpoch(1), by }));
+            state.unclean_epoch = unclean_epoch.map(LeaderEpoch);
+        });
+
+        replica.next_epoch(1);
+        replica.partition.ready().wait_blocking().unwrap();
+        assert_eq!(replica.partition.log().log_start_offset(), at(start), "{missed_by} {unclean_epoch:?}");
+    }
 }
