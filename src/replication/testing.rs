@@ -123,7 +123,7 @@ impl World {
         &self.image.topics[&topic()].partitions[0]
     }
 
-    /// Makes the partition one that has just adopted stray logs. Only its leader counts as having the records.
+    /// Lets the partition adopt stray logs. Only its leader then counts as having the records.
     pub fn adopts_logs(&mut self) {
         let topic = Arc::make_mut(self.image.topics.get_mut(&topic()).unwrap());
         let state = Arc::make_mut(&mut topic.partitions[0]);

@@ -14,6 +14,7 @@ const TESTS: &[(&str, &str)] = &[
     ("E11", "check_rejects_txn_above_limits"),
     ("E12", "recreated_topic_is_empty_and_has_another_id"),
     ("L2", "follower_copies_all_bytes_and_the_high_watermark"),
+    ("L18", "new_leader_repeats_a_missed_trim_only_if_its_offsets_still_have_the_same_records"),
     ("F6", "follower_limits_high_watermark_to_its_log_end"),
     ("U6", "of_two_brokers_that_stop_together_one_waits_until_a_second_signal"),
     ("C5", "offsets_committed_at_any_version_are_fetched_at_any_version"),

@@ -255,8 +255,8 @@ fn size_of_files(volume: &Volume, directory: &str) -> u64 {
     entries.into_iter().filter_map(|entry| size(entry.name)).sum()
 }
 
-/// Returns whether the files of a renamed stray end before the high watermark that it remembers. Recovery then
-/// needs that offset to notice the loss. An intact log gets its high watermark from its new leader.
+/// Returns whether the files of a renamed stray end before the high watermark that it remembers. Recovery
+/// then needs that offset to notice the loss. An intact log gets its high watermark from its new leader.
 fn lacks_end(volume: &Arc<Volume>, stray: &str) -> io::Result<bool> {
     let Some(committed) = read_offset(volume, stray, Checkpoint::HighWatermark)? else { return Ok(false) };
     Ok(extent_on_disk(volume, stray)?.end.get() < committed)
