@@ -18,5 +18,6 @@ mod replacement;
 mod resources;
 mod responses;
 mod safeguards;
+mod trims;
 mod undelete;
 mod without_etcd;
