@@ -17,8 +17,21 @@ use tokio::sync::OnceCell;
 use super::context::BrokerContext;
 use super::peers::Peers;
 
-pub(crate) const fn extent_of(stray: &StrayLog) -> Extent {
-    Extent { leader_epoch: stray.leader_epoch, end: stray.end_offset }
+/// Orders the copies of a partition that a topic may adopt. The greatest one leads.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) struct Completeness {
+    pub extent: Extent,
+    /// Of two copies with the same extent, the one that starts earlier has missed a deletion of records.
+    start: Offset,
+}
+
+impl Completeness {
+    pub const fn of(stray: &StrayLog) -> Self {
+        Self {
+            extent: Extent { leader_epoch: stray.leader_epoch, end: stray.end_offset },
+            start: stray.start_offset,
+        }
+    }
 }
 
 fn is_of_deleted_topic(image: &ClusterImage, stray: &Stray) -> bool {
@@ -114,6 +127,7 @@ impl StrayLogs {
                 directory: stray.directory.display().to_string(),
                 size_bytes: stray.size_bytes,
                 leader_epoch,
+                start_offset: stray.start,
                 end_offset: end,
                 is_open,
                 is_of_deleted_topic: is_of_deleted_topic(&image, &stray),

@@ -6,15 +6,13 @@ use std::sync::Arc;
 use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Offset, TopicId, TopicName};
 use ketcd_client::reports::StrayLog;
-use ketcd_log::Extent;
 use ketcd_metadata::image::{ClusterImage, ReplicaEntry};
 use ketcd_metadata::tiers::ENABLE;
 
 use super::topics::TOPIC_PARTITIONS_MAX;
 use super::{Admin, undelete};
 use crate::errors::ApiError;
-use crate::strays::extent_of;
-use crate::strays::of_topic;
+use crate::strays::{Completeness, of_topic};
 
 /// In the configuration of a CreateTopics request: the new topic gets this id and adopts the logs that
 /// brokers have of it. Not stored.
@@ -119,11 +117,11 @@ fn ended_session(before: &ClusterImage, after: &ClusterImage) -> Option<String> 
 /// Places each partition on the brokers that have a copy of it. If the logs `are_partial`, a partition
 /// without a copy begins empty.
 fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption, ApiError> {
-    let mut copies: BTreeMap<i32, BTreeMap<BrokerId, Extent>> = BTreeMap::new();
+    let mut copies: BTreeMap<i32, BTreeMap<BrokerId, Completeness>> = BTreeMap::new();
     for (broker, stray) in strays {
-        let extent =
-            copies.entry(stray.partition).or_default().entry(*broker).or_insert_with(|| extent_of(stray));
-        *extent = extent_of(stray).max(*extent);
+        let copy = Completeness::of(stray);
+        let best = copies.entry(stray.partition).or_default().entry(*broker).or_insert(copy);
+        *best = copy.max(*best);
     }
     let Some((last, brokers)) = copies.last_key_value().map(|(last, brokers)| (*last, brokers.clone()))
     else {
@@ -142,21 +140,22 @@ fn adopt(strays: &[&(BrokerId, StrayLog)], are_partial: bool) -> Result<Adoption
     }
     replicate_empty_partitions(&mut copies);
 
-    let newest = copies.values().flat_map(BTreeMap::values).map(|extent| extent.leader_epoch.get()).max();
-    let assignment = copies.into_iter().map(|(partition, copies)| by_extent(partition, copies)).collect();
+    let newest = copies.values().flat_map(BTreeMap::values).map(|copy| copy.extent.leader_epoch.get()).max();
+    let assignment =
+        copies.into_iter().map(|(partition, copies)| by_completeness(partition, copies)).collect();
     let leader_epoch = LeaderEpoch(newest.unwrap_or(-1).saturating_add(1));
     Ok(Adoption { assignment, leader_epoch, configs: BTreeMap::new(), replaces_revision: 0, mirror: None })
 }
 
 /// Gives each partition without records as many replicas as the others have. A broker may keep no log of such
 /// a partition.
-fn replicate_empty_partitions(copies: &mut BTreeMap<i32, BTreeMap<BrokerId, Extent>>) {
+fn replicate_empty_partitions(copies: &mut BTreeMap<i32, BTreeMap<BrokerId, Completeness>>) {
     let most_replicated = copies.values().max_by_key(|copies| copies.len());
     let brokers: Vec<BrokerId> = most_replicated.into_iter().flat_map(BTreeMap::keys).copied().collect();
 
     for of_partition in copies.values_mut() {
         let Some(empty) = of_partition.values().copied().min() else { continue };
-        if of_partition.values().any(|extent| extent.end > Offset::ZERO) {
+        if of_partition.values().any(|copy| copy.extent.end > Offset::ZERO) {
             continue;
         }
         for broker in &brokers {
@@ -169,11 +168,11 @@ fn replicate_empty_partitions(copies: &mut BTreeMap<i32, BTreeMap<BrokerId, Exte
 
 /// Sorts the brokers, the most complete copy first. Brokers with equal copies alternate as leader from
 /// partition to partition.
-fn by_extent(partition: i32, copies: BTreeMap<BrokerId, Extent>) -> Vec<BrokerId> {
-    let mut copies: Vec<(BrokerId, Extent)> = copies.into_iter().collect();
-    copies.sort_by_key(|(_, extent)| std::cmp::Reverse(*extent));
-    let best = copies.first().map(|(_, extent)| *extent);
-    let equal = copies.iter().take_while(|(_, extent)| Some(*extent) == best).count();
+fn by_completeness(partition: i32, copies: BTreeMap<BrokerId, Completeness>) -> Vec<BrokerId> {
+    let mut copies: Vec<(BrokerId, Completeness)> = copies.into_iter().collect();
+    copies.sort_by_key(|(_, copy)| std::cmp::Reverse(*copy));
+    let best = copies.first().map(|(_, copy)| *copy);
+    let equal = copies.iter().take_while(|(_, copy)| Some(*copy) == best).count();
     if let Some(equal) = copies.get_mut(..equal).filter(|equal| !equal.is_empty()) {
         let by = usize::try_from(partition).unwrap_or(0) % equal.len();
         equal.rotate_left(by);
@@ -195,6 +194,7 @@ mod tests {
             directory: String::new(),
             size_bytes: 0,
             leader_epoch: LeaderEpoch(epoch),
+            start_offset: Offset::ZERO,
             end_offset: Offset::new(end).unwrap(),
             is_open: false,
             is_of_deleted_topic: false,
@@ -254,5 +254,13 @@ mod tests {
         assert!(adopt(&[], true).is_err());
         let refused = adopt(&all(&[stray(1, 0, 0, 1), stray(1, 2, 0, 1)]), false).unwrap_err();
         assert!(refused.to_string().contains("partition 1"), "{refused}");
+    }
+
+    #[test]
+    fn copy_that_has_missed_a_trim_does_not_lead() {
+        let mut strays = [stray(1, 0, 3, 90), stray(2, 0, 3, 90), stray(3, 0, 3, 89)];
+        strays[1..].iter_mut().for_each(|(_, trimmed)| trimmed.start_offset = Offset::ZERO.advance(80));
+        let adopted = adopt(&strays.each_ref(), false).unwrap();
+        assert_eq!(adopted.assignment, [[2, 1, 3].map(BrokerId)]);
     }
 }

@@ -24,7 +24,7 @@ use super::adoption::Adoption;
 use crate::context::BrokerContext;
 use crate::context::image_updates::ImageUpdates;
 use crate::errors::ApiError;
-use crate::strays::extent_of;
+use crate::strays::Completeness;
 
 /// A CreateTopics request that undeletes a topic may have this key in its configuration. The topic then comes
 /// back without the logs of offline brokers, even if these logs may have the only copy of some records. The
@@ -210,8 +210,8 @@ pub(crate) fn adoption(
     unclean: bool,
 ) -> Result<Adoption, ApiError> {
     let (value, undo) = undeletable(image, id)?;
-    let extents: BTreeMap<_, _> =
-        strays.iter().map(|(broker, stray)| ((stray.partition, *broker), extent_of(stray))).collect();
+    let copies: BTreeMap<_, _> =
+        strays.iter().map(|(broker, stray)| ((stray.partition, *broker), Completeness::of(stray))).collect();
     let is_running = |broker: &BrokerId| image.brokers.contains_key(broker);
     let willing: Vec<_> =
         image.brokers.values().filter(|live| live.takes_replicas()).map(|live| live.id).collect();
@@ -220,7 +220,7 @@ pub(crate) fn adoption(
     let mut assignment = value.assignment.clone();
     for (partition, replicas) in (0..).zip(&mut assignment) {
         replicas.retain(|broker| image.knows(*broker));
-        replicas.sort_by_key(|broker| Reverse((is_running(broker), extents.get(&(partition, *broker)))));
+        replicas.sort_by_key(|broker| Reverse((is_running(broker), copies.get(&(partition, *broker)))));
         if replicas.first().is_some_and(is_running) {
             continue;
         }
@@ -238,7 +238,8 @@ pub(crate) fn adoption(
         replicas.insert(0, substitute);
     }
 
-    let newest = extents.values().map(|extent| extent.leader_epoch).fold(undo.leader_epoch, LeaderEpoch::max);
+    let newest =
+        copies.values().map(|copy| copy.extent.leader_epoch).fold(undo.leader_epoch, LeaderEpoch::max);
     Ok(Adoption {
         assignment,
         leader_epoch: LeaderEpoch(newest.get().saturating_add(1)),

@@ -239,6 +239,9 @@ pub struct StrayLog {
     pub size_bytes: u64,
     /// The newest leader epoch in it; -1 if there is none.
     pub leader_epoch: LeaderEpoch,
+    /// Its log start offset, or 0 if that is unknown.
+    #[serde(default)]
+    pub start_offset: Offset,
     /// The offset after its last record.
     pub end_offset: Offset,
     /// The broker opened the log when the topic still existed. It cannot be renamed before a restart.

@@ -13,7 +13,7 @@ use std::time::Duration;
 
 use ketcd_base::info;
 use ketcd_base::sys::Volume;
-use ketcd_base::types::{LeaderEpoch, MaybeFuture, TopicId, TopicPartition};
+use ketcd_base::types::{LeaderEpoch, MaybeFuture, Offset, TopicId, TopicPartition};
 
 use super::{LogDirs, housekeeping};
 use crate::background::io_threads::Work;
@@ -38,6 +38,8 @@ pub struct Stray {
     /// Its topic's id; `None` if `partition.metadata` is missing or damaged.
     pub topic_id: Option<TopicId>,
     pub directory: PathBuf,
+    /// The log start offset that it had when it was renamed, or 0 if that is unknown.
+    pub start: Offset,
     /// Bytes of its files.
     pub size_bytes: u64,
     pub set_aside: Option<SetAsideNote>,
@@ -238,12 +240,14 @@ impl LogDirs {
 
 fn describe(log_dir: &LogDir, name: &str) -> Stray {
     let partition = partition_of_stray(name).or_else(|| TopicPartition::from_directory_name(name));
+    let start = read_offset(&log_dir.volume, name, Checkpoint::LogStart).ok().flatten();
     Stray {
         index: partition.as_ref().map(|partition| partition.partition).or_else(|| index_of_stray(name)),
         partition,
         // A stray without an id is neither adopted nor deleted.
         topic_id: read_topic_id(&log_dir.volume, name).ok().flatten(),
         directory: log_dir.path().join(name),
+        start: start.and_then(Offset::new).unwrap_or_default(),
         size_bytes: size_of_files(&log_dir.volume, name),
         set_aside: SetAsideNote::read(&log_dir.volume, name),
     }

@@ -74,12 +74,11 @@ impl AfterRestore {
         let strays = self.renamed_strays().into_iter();
         for (partition, stray) in strays.filter(|((id, _), _)| image.topic_by_id(*id).is_some()) {
             let log = match logs.get(&partition) {
-                None => self
-                    .cx
-                    .log_dirs
-                    .extent(&stray)
-                    .ok()
-                    .map(|extent| ComparedLog { extent, ..ComparedLog::NONE }),
+                None => self.cx.log_dirs.extent(&stray).ok().map(|extent| ComparedLog {
+                    extent,
+                    start: stray.start,
+                    may_lead: true,
+                }),
                 // Only a restart puts a stray in the place of a new, empty log.
                 Some(Some(log)) if !log.exists() => None,
                 Some(_) => continue,
