@@ -269,10 +269,11 @@ fn add_errors(
     mut errors: Vec<(Arc<CachedPartition>, FetchError)>,
     responses: &mut PartitionResponses,
 ) {
-    // Beside records, a partition that is not ready is only silent: after an error the client asks for
-    // metadata.
+    // After an error the client asks for metadata, and may close its session, so that a slow load would
+    // begin again. So a partition that is not ready is silent beside records, and as long as nothing fails.
     if responses.records == 0 {
-        errors.extend(not_ready.into_iter().map(|held| (held, NO_STATE.into())));
+        let failing = not_ready.into_iter().filter(|held| held.slot.is_failing());
+        errors.extend(failing.map(|held| (held, NO_STATE.into())));
     }
     for (held, error) in errors {
         responses.failed(held.id(), error).error = error.code;

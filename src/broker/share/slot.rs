@@ -79,6 +79,11 @@ impl Slot {
         self.load_has_failed.load(Ordering::SeqCst)
     }
 
+    /// Whether the state cannot be loaded, or is stored late.
+    pub fn is_failing(&self) -> bool {
+        self.load_has_failed() || self.loaded.load().as_ref().is_some_and(|loaded| loaded.is_late())
+    }
+
     /// Wakes all requests that wait for this share partition.
     pub fn wake(&self) {
         self.changed.notify_waiters();
