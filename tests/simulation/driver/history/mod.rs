@@ -350,6 +350,19 @@ impl Step {
     }
 }
 
+impl Accident {
+    /// Who does not run while this accident changes files, if it changes any.
+    pub const fn outage(&self) -> Option<Outage> {
+        match *self {
+            Self::DiskEmptied { outage, .. }
+            | Self::DiskRestored { outage, .. }
+            | Self::FolderRemoved { outage, .. }
+            | Self::FileDamaged { outage, .. } => Some(outage),
+            _ => None,
+        }
+    }
+}
+
 impl Topic {
     const NAMES: u16 = 100;
 

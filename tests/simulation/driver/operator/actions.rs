@@ -8,7 +8,7 @@ use super::Operator;
 use crate::checker::{Rule, TOMBSTONE_RETENTION};
 use crate::clients::{Partition, Presence};
 use crate::cluster::Output;
-use crate::history::{Accident, Action, Broker, Topic, TopicKind, TopicSettings};
+use crate::history::{Accident, Action, Broker, Outage, Topic, TopicKind, TopicSettings};
 use crate::journal::{fail, now, pause};
 
 /// How long a command may keep failing although the cluster could serve it.
@@ -263,12 +263,24 @@ impl Operator {
         if may_leave_only_copy || !self.can_stop(broker) {
             return false;
         }
+        if self.prolongs_outage(broker).await {
+            self.change_trouble(|trouble| trouble.brokers.extend(self.cluster.brokers()));
+        }
         self.change_trouble(|trouble| {
             trouble.brokers.extend(self.harmed.get().into_iter().chain([broker]));
             trouble.etcd |= self.has_just_restored();
         });
         self.cluster.stop([broker], SIGTERM).await;
         true
+    }
+
+    /// Whether the stop of a broker comes before the end of an outage of all brokers, in which its files were
+    /// harmed. It was the last member of the ISRs then, so the elections wait for it (rule U1).
+    async fn prolongs_outage(&self, broker: Broker) -> bool {
+        let outage = self.accident.borrow().as_ref().and_then(Accident::outage);
+        outage == Some(Outage::AllStopped)
+            && self.harmed.get() == Some(broker)
+            && self.look().await.is_ok_and(|all| all.iter().any(|partition| partition.leader.is_none()))
     }
 
     async fn restart(&self, broker: Broker, kills: bool, seconds: u64) -> bool {
