@@ -1,5 +1,7 @@
 //! Real etcd servers.
 
+use std::io::{self, Read as _};
+use std::net::{Shutdown, TcpStream};
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
@@ -253,7 +255,7 @@ impl Etcd {
 
     async fn probe(&self, number: usize) -> Result<(), String> {
         if let Some(address) = self.members[number].client.strip_prefix("https://") {
-            return std::net::TcpStream::connect(address).map(drop).map_err(|error| error.to_string());
+            return until_it_closes_a_connection(address).map_err(|error| error.to_string());
         }
         match tokio::time::timeout(REQUEST_TIMEOUT, self.client_of(number).await.get("health", None)).await {
             Ok(Err(error)) if !error.to_string().contains("not supported for learner") => {
@@ -356,4 +358,13 @@ impl Etcd {
         let done = command(program).args(arguments).output().expect("it starts");
         assert!(done.status.success(), "{arguments:?}: {}", String::from_utf8_lossy(&done.stderr));
     }
+}
+
+/// Shows without a certificate that a member serves. Its port is open long before that, and a member that is
+/// killed in between during its first start never elects a leader.
+fn until_it_closes_a_connection(address: &str) -> io::Result<()> {
+    let mut socket = TcpStream::connect(address)?;
+    socket.set_read_timeout(Some(REQUEST_TIMEOUT))?;
+    socket.shutdown(Shutdown::Write)?;
+    socket.read_to_end(&mut Vec::new()).map(drop)
 }
