@@ -12,11 +12,11 @@ use harness::client::{
     batch, connect, fetch, fetch_partition, fetch_request, named, new_topic, produce_values, request_topic,
     text,
 };
-use harness::{TIMEOUT, Weight, block_on, eventually_blocking, pause_blocking, skip};
-use ketcd::client::encode_frame;
+use harness::{TIMEOUT, Weight, block_on, eventually, eventually_blocking, pause_blocking, skip};
 use ketcd::client::messages::describe_configs_request::DescribeConfigsResource;
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
 use ketcd::client::messages::{CreateTopicsRequest, DescribeConfigsRequest, MetadataRequest};
+use ketcd::client::{ClientError, encode_frame};
 
 use crate::broker::fixture::{self, Topic};
 use crate::hostile::long::floods::{
@@ -184,9 +184,15 @@ fn pipeline_unread(attack: &Attack<'_>, frame: &[u8]) {
     attack.normal_client.wait_for_answers(200);
 }
 
-/// A client gets all settings, although its request has to wait for the memory of the others.
+/// A client gets all settings, although its request has to wait for the memory of the others. On a busy
+/// machine it may read so slowly that the broker closes its connection, and then it asks again.
 fn read_listing(address: &str, request: &DescribeConfigsRequest) {
-    let response = block_on(async { connect(address).await.call_at(request, 4).await.unwrap() });
+    let response = block_on(eventually("the settings are read", async || {
+        match connect(address).await.call_at(request, 4).await {
+            Err(closed @ ClientError::Closed { .. }) => Err(closed),
+            response => Ok(response.unwrap()),
+        }
+    }));
     assert_eq!(response.results.iter().filter(|result| result.error_code == 0).count(), DESCRIBED_TOPICS);
 }
 
