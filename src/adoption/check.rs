@@ -25,8 +25,11 @@ use super::source::{Brokers, SourceCluster};
 use super::start::{self, Start};
 use super::steps::{Adoption, Options};
 
-/// The time that a running Kafka gets to create or delete the logs that its metadata has announced.
-const SETTLES_WITHIN: Duration = Duration::from_secs(2);
+/// The pause between two readings of a cluster whose logs and metadata disagree.
+const READING_INTERVAL: Duration = Duration::from_secs(2);
+/// The number of such pauses that a busy Kafka gets to create or delete the logs that its metadata has
+/// announced.
+const PAUSES_WHILE_RUNNING: usize = 8;
 
 /// The result of a check that has passed.
 #[derive(Default)]
@@ -112,19 +115,21 @@ async fn read_cluster(
 }
 
 /// Reads the cluster. Logs and metadata disagree for a moment when Kafka creates or deletes a topic, so a
-/// mismatch counts only if a second reading has it too.
+/// mismatch counts only if all further readings have it too.
 async fn read_settled(adoption: &Adoption<'_>) -> Outcome<SourceCluster> {
-    let first = adoption.read(Brokers::MayRun).await?;
-    if first.mismatches.is_empty() {
-        return Ok(first);
+    let mut cluster = adoption.read(Brokers::MayRun).await?;
+    let mut lasting = cluster.mismatches.clone();
+    let mut pauses_left = if cluster.running.is_empty() { 1 } else { PAUSES_WHILE_RUNNING };
+    while let Some(mismatch) = lasting.first() {
+        if pauses_left == 0 {
+            return Err(mismatch.clone());
+        }
+        pauses_left -= 1;
+        tokio::time::sleep(READING_INTERVAL).await;
+        cluster = adoption.read(Brokers::MayRun).await?;
+        lasting.retain(|mismatch| cluster.mismatches.contains(mismatch));
     }
-
-    tokio::time::sleep(SETTLES_WITHIN).await;
-    let second = adoption.read(Brokers::MayRun).await?;
-    match second.mismatches.iter().find(|mismatch| first.mismatches.contains(mismatch)) {
-        Some(mismatch) => Err(mismatch.clone()),
-        None => Ok(second),
-    }
+    Ok(cluster)
 }
 
 /// Reports on the brokers whose directories are not here. With `waits_for_all`, as with `--wait`, a broker
