@@ -181,7 +181,11 @@ fn leave_unread(attack: &Attack<'_>, frame: &[u8]) {
 /// Many clients send `frame` 32 times in a row, and read only the length of the first response.
 fn pipeline_unread(attack: &Attack<'_>, frame: &[u8]) {
     let _unread = responses_begin(attack.address, &frame.repeat(32), 80);
-    attack.normal_client.wait_for_answers(200);
+    // These responses take seconds of processor time. If the next round came at once, the requests of the
+    // other loads would hardly advance.
+    for _ in 0..20 {
+        attack.normal_client.wait_for_answers(200);
+    }
 }
 
 /// A client gets all settings, although its request has to wait for the memory of the others. On a busy
