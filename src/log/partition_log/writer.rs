@@ -53,7 +53,7 @@ pub(crate) struct Writer {
     pub jitter_ms: Millis,
     /// The position in the active segment at which the next point for recovery is due.
     pub next_point: u32,
-    /// The leader epoch, and the segment with gaps in its offsets, that were last noted in `ketcd-segments`.
+    /// What was last noted in `ketcd-segments` for the active segment: see [`Writing::explain`].
     pub noted: Notes,
     /// Allows only one background job at a time to write index entries and points.
     pub background_job: SingleJob,
@@ -93,8 +93,8 @@ pub struct AppendInfo {
 /// The outcome of an append attempt that does not wait for a disk.
 pub(crate) enum AppendAttempt {
     Done(Result<AppendInfo, AppendError>),
-    /// Nothing was written, because the segment must first be extended or rolled, or a new leader epoch must
-    /// be noted. [`Writing::make_room`] does that.
+    /// Nothing was written, because the segment must first be extended or rolled, or the batch's leader epoch
+    /// must be noted for it. [`Writing::make_room`] does that.
     NoRoom,
 }
 
@@ -221,14 +221,18 @@ impl Writing<'_> {
         }))
     }
 
-    /// Notes a new leader epoch, or the first gap in a segment's offsets, before the batch is written.
+    /// Notes a new segment, a new leader epoch, or the first gap in a segment's offsets, before the batch is
+    /// written.
     ///
     /// No checksum covers a batch's epoch and offset. If the broker is killed, the last batch has no
-    /// successor to confirm them, so recovery relies on this note (rule S8).
+    /// successor to confirm them, and no checkpoint may know its segment. So recovery relies on this note
+    /// (rules S8, S9).
     fn explain(&mut self, header: &BatchHeader) {
-        let mut notes = Notes { epoch: Some(header.partition_leader_epoch), ..self.writer.noted };
+        let segment = Some(self.writer.end.base_offset);
+        let epoch = Some(header.partition_leader_epoch);
+        let mut notes = Notes { epoch, newest_segment: segment, ..self.writer.noted };
         if header.base_offset > self.writer.end.offset {
-            notes.segment_with_gaps = Some(self.writer.end.base_offset);
+            notes.segment_with_gaps = segment;
         }
         if std::mem::replace(&mut self.writer.noted, notes) != notes {
             self.append_notes(Notes { clean_copy: self.log.clean_copy(), ..notes });
@@ -394,6 +398,7 @@ impl Writing<'_> {
         self.writer.segment = next;
         self.writer.file = file;
         self.writer.end = SegmentEnd::of_empty(base);
+        self.writer.noted = Notes::default();
         self.writer.created_ms = log.log_dir().clock.latest_ms();
         self.writer.jitter_ms = jitter_ms(config);
         self.writer.next_point = log.log_dir().options.point_interval_bytes;

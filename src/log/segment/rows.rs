@@ -104,6 +104,13 @@ pub(crate) struct Notes {
     /// The newest leader epoch. The writer notes it before it appends the first batch of that epoch.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub epoch: Option<i32>,
+    /// The base offset of the newest segment with records. The writer notes it before it appends the first
+    /// batch to that segment, so that recovery misses the file even if no checkpoint knows its records yet.
+    ///
+    /// It is written with `epoch`, and a line with only an `epoch` ends it. ketcd 0.7.0 writes such lines,
+    /// and does not keep this note true.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub newest_segment: Option<i64>,
     /// The base offset of the last segment in which a follower has appended a batch after a gap in the
     /// offsets. The follower notes it before that append.
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -140,21 +147,23 @@ impl Notes {
 
     fn has_negative_offset(self) -> bool {
         let copy_end = self.clean_copy.map(|copy| copy.end);
-        let offsets = [self.log_start, self.cleaned, self.removed_end, self.segment_with_gaps, copy_end];
-        offsets.into_iter().flatten().any(i64::is_negative)
+        let offsets = [self.log_start, self.cleaned, self.removed_end, copy_end];
+        let segments = [self.newest_segment, self.segment_with_gaps];
+        offsets.into_iter().chain(segments).flatten().any(i64::is_negative)
     }
 
     /// Combines this line with the notes of the `earlier` lines.
     fn or(self, earlier: Self) -> Self {
-        let earlier_copy = if self.epoch.is_none() { earlier.clean_copy } else { None };
+        let unless_ended = if self.epoch.is_none() { earlier } else { Self::default() };
         Self {
             log_start: self.log_start.or(earlier.log_start),
             cleaned: self.cleaned.or(earlier.cleaned),
             removed_end: self.removed_end.or(earlier.removed_end),
             next_horizon: self.next_horizon.or(earlier.next_horizon),
             epoch: self.epoch.or(earlier.epoch),
+            newest_segment: self.newest_segment.or(unless_ended.newest_segment),
             segment_with_gaps: self.segment_with_gaps.or(earlier.segment_with_gaps),
-            clean_copy: self.clean_copy.or(earlier_copy),
+            clean_copy: self.clean_copy.or(unless_ended.clean_copy),
         }
     }
 }
@@ -320,6 +329,14 @@ mod tests {
         assert_eq!(after(Notes { log_start: Some(1), ..Notes::default() }), clean_copy);
         assert_eq!(after(Notes { epoch: Some(3), ..noted }), clean_copy);
         assert_eq!(after(Notes { epoch: Some(3), ..Notes::default() }), None);
+    }
+
+    #[test]
+    fn note_of_the_newest_segment_ends_when_a_version_that_does_not_know_it_appends_records() {
+        let noted = Notes { epoch: Some(3), newest_segment: Some(50), ..Notes::default() };
+
+        assert_eq!(Notes { log_start: Some(1), ..Notes::default() }.or(noted).newest_segment, Some(50));
+        assert_eq!(Notes { epoch: Some(3), ..Notes::default() }.or(noted).newest_segment, None);
     }
 
     #[test]

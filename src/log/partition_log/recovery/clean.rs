@@ -52,8 +52,9 @@ impl Writing<'_, WriterState> {
             _ => None,
         };
         let listed = row.map_or(0, |row| row.end.position);
-        let kept =
-            log.list.retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, listed))?;
+        let kept = log
+            .list
+            .retain(&location, base, |row| (row.end.base_offset, row.end.position) <= (base, listed))?;
         self.load_notes(kept.notes);
 
         let active = Segment::sealed(base, position, log.log_end_offset().get());

@@ -163,6 +163,22 @@ impl Writing<'_, WriterState> {
         Ok(())
     }
 
+    /// Fails with [`Unusable::EndMissing`] if the list knows a segment after `last`, the last one on the
+    /// disk. `end` is the end offset that recovery has found. After a power failure the list proves nothing,
+    /// because its note may have reached the disk before the name of the segment.
+    pub(super) fn check_newest_segment(&self, rows: &Rows, last: i64, end: i64) -> Result<(), Unusable> {
+        let Some(newest) = rows.notes.newest_segment else { return Ok(()) };
+        if newest <= last || self.log.log_dir().lost.pages {
+            return Ok(());
+        }
+
+        let end = offset(end).max(self.log.log_start_offset());
+        // The segment was noted for a batch, so it had at least one offset.
+        let listed_end =
+            rows.of_segment(newest).next().map_or(newest.saturating_add(1), |row| row.end.offset);
+        Err(Unusable::EndMissing { end, known: offset(listed_end).max(end) })
+    }
+
     /// Returns the evidence against which recovery judges the segments from the recovery point on. After a
     /// power failure, committed records that were not synced may be missing, so only the recovery point
     /// proves where the log reached. `rows` must have only rows that can be trusted.

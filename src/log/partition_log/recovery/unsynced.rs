@@ -85,7 +85,7 @@ impl Writing<'_, WriterState> {
                     return self.recover_segments(on_disk, rows, options);
                 }
                 _ => {
-                    let writer = self.end_log(scanned, later, options)?;
+                    let writer = self.end_log(scanned, later, rows, options)?;
                     on_disk.bases.truncate(at + 1);
                     return Ok(recovery.finish(writer)?);
                 }
@@ -101,6 +101,7 @@ impl Writing<'_, WriterState> {
         &self,
         scanned: Scanned,
         later: &[i64],
+        rows: &Rows,
         options: RecoveryOptions,
     ) -> Result<Writer, FileError> {
         let log = self.log;
@@ -111,6 +112,7 @@ impl Writing<'_, WriterState> {
                 return Err(self.error_of(hole, size, later)?.into());
             }
             self.check_end(found.end.offset)?;
+            self.check_newest_segment(rows, *later.last().unwrap_or(&base), found.end.offset)?;
         }
 
         let file = log.log_dir().volume.open_to_change(&path)?;
@@ -275,7 +277,7 @@ impl Recovery<'_> {
         let location = log.location();
         // ORDER: a row that recovery did not trust is removed before other records can be written at its
         // position.
-        let kept = log.list.retain(&location, |row| {
+        let kept = log.list.retain(&location, writer.end.base_offset, |row| {
             match self.resumed_at.range(..=row.end.base_offset).next_back() {
                 Some((base, position)) => *base == row.end.base_offset && row.end.position <= *position,
                 None => true,

@@ -129,11 +129,15 @@ impl SegmentList {
         if row == *old { Ok(()) } else { state.append(location, row.encode()) }
     }
 
-    /// Durably removes the rows for which `keeps` is false, and any bad lines. Returns the remaining list.
+    /// Makes the list true for a log that continues in the segment at `active`. Durably removes the rows for
+    /// which `keeps` is false, the note of a later segment, and any bad lines. Returns the remaining list.
     ///
     /// Each opening of the log calls this, which tells the list how many lines the file has.
-    pub fn retain(&self, location: &Location, keeps: impl Fn(&Row) -> bool) -> io::Result<Rows> {
-        self.change(location, |rows| rows.retain(keeps))
+    pub fn retain(&self, location: &Location, active: i64, keeps: impl Fn(&Row) -> bool) -> io::Result<Rows> {
+        self.change(location, |rows| {
+            rows.retain(keeps);
+            rows.notes.newest_segment = rows.notes.newest_segment.min(Some(active));
+        })
     }
 
     /// Lets `change` remove rows or change notes, durably, and returns the changed list. Writes nothing if

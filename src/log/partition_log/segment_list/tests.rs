@@ -28,11 +28,11 @@ fn rows_are_appended_without_a_sync_and_removed_only_with_one() {
     let (_root, location) = Location::temporary();
     location.volume.faults().set_fail_syncs(true);
     let list = list_with_rows(&location, [10, 20]);
-    list.retain(&location, |_| true).unwrap();
-    list.retain(&location, |row| row.end.position == 10).unwrap_err();
+    list.retain(&location, 0, |_| true).unwrap();
+    list.retain(&location, 0, |row| row.end.position == 10).unwrap_err();
 
     location.volume.faults().set_fail_syncs(false);
-    list.retain(&location, |row| row.end.position == 10).unwrap();
+    list.retain(&location, 0, |row| row.end.position == 10).unwrap();
     assert_eq!(stored(&location), (vec![10], None));
 }
 
@@ -42,7 +42,7 @@ fn bad_line_is_removed_so_that_later_rows_count() {
     let list = list_with_rows(&location, [10]);
     list.lock().append(&location, b"half a li".to_vec()).unwrap();
 
-    list.retain(&location, |_| true).unwrap();
+    list.retain(&location, 0, |_| true).unwrap();
     list.append_row(&location, &row(20)).unwrap();
     assert_eq!(stored(&location), (vec![10, 20], None));
 }
@@ -54,7 +54,7 @@ fn rewrite_on_a_full_disk_drops_the_rows_and_keeps_the_removed_end() {
     list.store_removed_end(&location, 7, |_| {}).unwrap();
     location.volume.faults().set_full_after(Some(0));
 
-    list.retain(&location, |row| row.end.position == 10).unwrap();
+    list.retain(&location, 0, |row| row.end.position == 10).unwrap();
     assert_eq!(stored(&location), (vec![], Some(7)));
 }
 

@@ -302,9 +302,9 @@ impl Writing<'_> {
         let start =
             log.index_files().row_to_resume(&file, before)?.map_or_else(|| Scan::of_empty(base), Scan::at);
 
-        let kept = log
-            .list
-            .retain(&location, |row| (row.end.base_offset, row.end.position) <= (base, start.end.position))?;
+        let kept = log.list.retain(&location, base, |row| {
+            (row.end.base_offset, row.end.position) <= (base, start.end.position)
+        })?;
         self.load_notes(kept.notes);
         Ok((kept, start))
     }

@@ -94,6 +94,57 @@ fn files_that_are_removed_after_a_kill_are_missed_before_the_first_checkpoint() 
     }
 }
 
+/// Kills the broker after a record in each of three segments, of which no checkpoint knows the last one.
+fn killed_after_roll(rolls_before_checkpoint: bool) -> Fixture {
+    let mut fixture = registered();
+    let log = fixture.log(config());
+    put(&log, &[("k", Some("a"))]);
+    roll(&log);
+    put(&log, &[("k", Some("b"))]);
+    if rolls_before_checkpoint {
+        roll(&log);
+    }
+    commit_all(&log);
+    drop(log);
+    fixture.reopen_logs();
+
+    let log = fixture.log(config());
+    roll(&log);
+    put(&log, &[("k", Some("lost"))]);
+    drop(log);
+    fixture.crash();
+    fixture
+}
+
+#[test]
+fn newest_segment_that_is_removed_after_a_kill_is_missed_before_the_next_checkpoint() {
+    for rolls_before_checkpoint in [false, true] {
+        let mut fixture = killed_after_roll(rolls_before_checkpoint);
+        fs::remove_file(fixture.file(&SegmentFile::Log.name(2))).unwrap();
+
+        fixture.open();
+        let opened = fixture.log(config()).ready().wait_blocking();
+        assert_eq!(opened.unwrap_err().to_string(), "log ends at 2, but had records up to 3");
+
+        // A second kill does not hide the loss, and a loss that was accepted is not found again.
+        fixture.crash();
+        start_after_loss(&mut fixture);
+        fixture.crash();
+        assert_eq!(texts(&start(&mut fixture)), ["0 k=a", "1 k=b"]);
+    }
+}
+
+#[test]
+fn segment_that_a_truncation_has_removed_is_not_missed_after_a_kill() {
+    let mut fixture = killed_after_roll(false);
+    let log = start(&mut fixture);
+    log.submit(|writing| writing.truncate(at(2), ANY_REASON)).wait_blocking().unwrap();
+    drop(log);
+    fixture.crash();
+
+    assert_eq!(texts(&start(&mut fixture)), ["0 k=a", "1 k=b"]);
+}
+
 #[test]
 fn log_that_was_never_used_or_was_deleted_is_not_missed_after_a_kill() {
     let mut fixture = registered();
