@@ -27,9 +27,9 @@
 //!
 //! A request waits only for an assured piece: first for its frame, and then for its handler. Both queues are
 //! served in order, and no piece is larger than its part. So it is enough that each holder of a piece ends.
-//! A frame has a deadline while it arrives. Then it waits only for the earlier requests of its connection,
-//! which have timeouts, and for the second queue. The holder of a piece of the second queue never waits for
-//! memory again:
+//! A frame gets memory only when the earlier requests of its connection let it start, and has a deadline
+//! while it arrives. Then it waits only for the second queue. The holder of a piece of the second queue never
+//! waits for memory again:
 //!
 //! - **A reservation that grows** ([`Grant::grow_to`]) waits only if it has no piece yet, and then for all
 //!   that it may still need. What it holds meanwhile is in parts for which no request waits.

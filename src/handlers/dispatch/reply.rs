@@ -163,9 +163,9 @@ pub enum CloseReason {
 /// Handles the requests that the server receives. Each call gets one frame, without its length prefix. Calls
 /// of a connection are made in the order of arrival, one at a time, on a data runtime: they must not block.
 pub trait Service: Send + Sync + 'static {
-    /// Returns which requests this one may run with. The server then waits for the others before it uses
-    /// [`Service::call`].
-    fn concurrency(&self, frame: &[u8]) -> Concurrency;
+    /// Returns which requests one with this API key may run with. The server waits for the others before it
+    /// receives the rest of the frame and uses [`Service::call`].
+    fn concurrency(&self, api_key: i16) -> Concurrency;
 
     /// Whether a new connection from `address` is within its quota.
     fn admits_connection(&self, _address: IpAddr) -> bool {

@@ -164,9 +164,8 @@ fn is_from_broker(context: &RequestContext) -> bool {
 }
 
 impl Service for BrokerService {
-    fn concurrency(&self, frame: &[u8]) -> Concurrency {
-        let endpoint = frame.first_chunk().and_then(|key| find(i16::from_be_bytes(*key)));
-        endpoint.map_or(Concurrency::Exclusive, |endpoint| endpoint.concurrency)
+    fn concurrency(&self, api_key: i16) -> Concurrency {
+        find(api_key).map_or(Concurrency::Exclusive, |endpoint| endpoint.concurrency)
     }
 
     fn admits_connection(&self, address: IpAddr) -> bool {

@@ -12,7 +12,7 @@ use ketcd_base::types::Moment;
 use tokio::task::{Unconstrained, unconstrained};
 use tokio::time::{Sleep, sleep};
 
-use super::requests::{Incoming, NextRequest};
+use super::requests::Incoming;
 use super::{ConnectionTask, Phase};
 use crate::budget::FrameMemory;
 use crate::budget::unsent::Backlog;
@@ -107,7 +107,7 @@ impl ConnectionTask {
 
     /// Deadline for the rest of the current frame: earlier if others wait for its memory.
     fn frame_deadline(&self) -> Option<Moment> {
-        let NextRequest::Arriving(Incoming { length, since, memory, .. }) = &self.next else { return None };
+        let Incoming { length, since, memory, .. } = self.incoming.as_ref()?;
         let is_short = memory.as_ref().is_some_and(FrameMemory::is_short);
         Some(*since + self.shared.options.frame_time(*length, is_short))
     }
@@ -146,7 +146,7 @@ impl ConnectionTask {
                 let muted_until = Some(self.muted_until).filter(|until| *until > self.now);
                 let first = others.into_iter().flatten().chain(muted_until).fold(idle, Moment::min);
                 // Memory may become scarce in the meantime.
-                let may_be_short = matches!(self.next, NextRequest::Arriving(_))
+                let may_be_short = self.incoming.is_some()
                     || self.unread_since.is_some()
                     || self.pipeline.unsent().reservations() > 0;
                 if may_be_short { first.min(self.now + CHECK_INTERVAL) } else { first }

@@ -29,7 +29,7 @@ use tokio_util::sync::WaitForCancellationFutureOwned;
 
 use self::deadlines::Timer;
 pub(super) use self::placement::Placement;
-use self::requests::{Incoming, NextRequest, Stopped};
+use self::requests::{Incoming, Stopped};
 use super::budget::FromAddress;
 use super::close_reason::CloseEvent;
 use super::frames::FrameReader;
@@ -109,7 +109,8 @@ pub(super) struct ConnectionTask {
     address: FromAddress,
     /// Size of the frames in `pipeline` whose response is not ready.
     frames_bytes: usize,
-    next: NextRequest,
+    /// The next frame, once its length has arrived.
+    incoming: Option<Incoming>,
     /// The connection is not read before this time.
     muted_until: Moment,
     /// Since when the client has read nothing of a pending response.
@@ -145,7 +146,7 @@ impl ConnectionTask {
             pipeline: Pipeline::default(),
             address,
             frames_bytes: 0,
-            next: NextRequest::Unknown,
+            incoming: None,
             muted_until: Moment::BOOT,
             unread_since: None,
             is_first_frame: true,
@@ -162,7 +163,7 @@ impl ConnectionTask {
             self.drain(CloseEvent::quiet(CloseLabel::Shutdown), self.shared.grace());
         }
 
-        if let NextRequest::Arriving(incoming @ Incoming { is_paused: true, .. }) = &mut self.next {
+        if let Some(incoming @ Incoming { is_paused: true, .. }) = &mut self.incoming {
             incoming.since = self.now;
         }
         if self.alarm.has_fired(self.now)
@@ -185,7 +186,7 @@ impl ConnectionTask {
     fn poll_work(&mut self, cx: &mut Context<'_>, budget: &mut PollBudget) -> Poll<CloseEvent> {
         loop {
             let stopped = self.start_requests(cx, budget);
-            if let NextRequest::Arriving(incoming) = &mut self.next {
+            if let Some(incoming) = &mut self.incoming {
                 incoming.is_paused = !matches!(stopped, Stopped::NeedsBytes | Stopped::Yielded);
             }
 
@@ -217,8 +218,8 @@ impl ConnectionTask {
 
             match stopped {
                 Stopped::Full if !self.is_full() => continue,
-                Stopped::Waits if self.may_start() => continue,
-                Stopped::Full | Stopped::Waits | Stopped::NoMemory | Stopped::Muted | Stopped::Yielded => {
+                Stopped::Waits(concurrency) if self.may_start(concurrency) => continue,
+                Stopped::Full | Stopped::Waits(_) | Stopped::NoMemory | Stopped::Muted | Stopped::Yielded => {
                     return Poll::Pending;
                 }
                 // A response that became ready in this poll.

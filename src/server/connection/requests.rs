@@ -1,4 +1,8 @@
 //! Receives the requests of a connection, and starts each when its limits and the earlier requests allow it.
+//!
+//! A frame never holds shared memory while it waits for its own connection, because the client decides how
+//! long that takes, for example with the wait of a fetch. So a frame gets memory only when its request may
+//! start, and a limit that the connection reaches afterwards applies to the frame after it.
 
 use std::panic::AssertUnwindSafe;
 use std::sync::atomic::Ordering;
@@ -29,21 +33,12 @@ pub(super) enum Stopped {
     Full,
     /// The next request waits for memory, which wakes the task.
     NoMemory,
-    /// The next request must wait until earlier ones are answered.
-    Waits,
+    /// The next request, which is of this kind, must wait until earlier ones are answered.
+    Waits(Concurrency),
     /// The client has used up a quota.
     Muted,
     /// The budget of this poll is used up.
     Yielded,
-}
-
-/// The next request, until it starts.
-pub(super) enum NextRequest {
-    /// Its length has not arrived.
-    Unknown,
-    Arriving(Incoming),
-    /// It waits until the pipeline admits it.
-    Arrived(Arrived),
 }
 
 /// The frame being received.
@@ -58,20 +53,14 @@ pub(super) struct Incoming {
     pub(super) memory: Option<FrameMemory>,
 }
 
-/// A complete frame whose request has not started.
-pub(super) struct Arrived {
-    concurrency: Concurrency,
-    frame: Bytes,
-    reservation: Reservation,
-}
-
 impl ConnectionTask {
-    /// Whether the connection has too many requests in flight.
+    /// Whether the next request must wait, because the connection has too many requests in flight.
     pub(super) fn is_full(&self) -> bool {
         let options = &self.shared.options;
-        self.pipeline.requests() >= options.requests_in_flight_max
+        let is_at_limit = self.pipeline.requests() >= options.requests_in_flight_max
             || self.frames_bytes + self.pipeline.response_bytes() >= options.bytes_in_flight_max
-            || (self.pipeline.unsent().reservations() > 0 && self.must_send_first())
+            || (self.pipeline.unsent().reservations() > 0 && self.must_send_first());
+        is_at_limit && !self.next_has_memory()
     }
 
     /// Whether the connection must send its responses before it may cause more. A response that is not large
@@ -82,24 +71,23 @@ impl ConnectionTask {
             || (unsent.is_in_overdrawn_part() && !self.connection.is_of_broker.load(Ordering::Relaxed))
     }
 
-    /// Whether the client has used up a quota.
+    /// Whether the next request must wait, because the client has used up a quota.
     pub(super) fn is_muted(&mut self) -> bool {
         let pause = self.pipeline.take_pause();
         if !pause.is_zero() {
             self.muted_until = self.muted_until.max(self.now + pause);
         }
-        self.muted_until > self.now
+        self.muted_until > self.now && !self.next_has_memory()
+    }
+
+    /// Whether the frame being received holds memory of the budget, or is in the queue for it.
+    const fn next_has_memory(&self) -> bool {
+        matches!(self.incoming, Some(Incoming { memory: Some(_), .. }))
     }
 
     /// Whether earlier requests allow the next one to start.
-    pub(super) fn may_start(&self) -> bool {
-        match &self.next {
-            NextRequest::Arrived(request) => {
-                self.pipeline.admits(request.concurrency)
-                    && !self.connection.awaits_memory.load(Ordering::Relaxed)
-            }
-            NextRequest::Unknown | NextRequest::Arriving(_) => true,
-        }
+    pub(super) fn may_start(&self, concurrency: Concurrency) -> bool {
+        self.pipeline.admits(concurrency) && !self.connection.awaits_memory.load(Ordering::Relaxed)
     }
 
     /// Starts the received requests in order.
@@ -111,48 +99,40 @@ impl ConnectionTask {
             if budget.requests == 0 {
                 return Stopped::Yielded;
             }
-            if !self.may_start() {
-                return Stopped::Waits;
-            }
             if self.is_muted() {
                 return Stopped::Muted;
             }
 
-            if matches!(self.next, NextRequest::Arrived(_))
-                && let NextRequest::Arrived(request) = std::mem::replace(&mut self.next, NextRequest::Unknown)
-            {
-                budget.requests -= 1;
-                self.start(request);
-                continue;
-            }
-
             let Some(length) = self.next_length() else { return Stopped::NeedsBytes };
+            let Some(concurrency) = self.next_concurrency(length) else { return Stopped::NeedsBytes };
+            if !self.may_start(concurrency) {
+                return Stopped::Waits(concurrency);
+            }
             if self.reader.arrived(length) == length && self.poll_memory(cx, length).is_pending() {
                 return Stopped::NoMemory;
             }
 
             let Some(frame) = self.reader.take(length) else { return Stopped::NeedsBytes };
-            let concurrency = self.shared.service.concurrency(&frame);
-            let memory =
-                self.incoming().and_then(|incoming| incoming.memory.take()).map(FrameMemory::complete);
-            let reservation = Reservation::of_frame(memory);
-            self.next = NextRequest::Arrived(Arrived { concurrency, frame, reservation });
+            let memory = self.incoming.take().and_then(|incoming| incoming.memory);
             self.is_first_frame = false;
+            budget.requests -= 1;
+            self.start(concurrency, frame, Reservation::of_frame(memory.map(FrameMemory::complete)));
         }
         Stopped::NeedsBytes
     }
 
-    /// The frame being received.
-    const fn incoming(&mut self) -> Option<&mut Incoming> {
-        match &mut self.next {
-            NextRequest::Arriving(incoming) => Some(incoming),
-            NextRequest::Unknown | NextRequest::Arrived(_) => None,
+    /// Which requests the next one may run with; `None` until the API key of its frame has arrived.
+    fn next_concurrency(&self, length: usize) -> Option<Concurrency> {
+        if length < size_of::<i16>() {
+            // Only a SASL token without a header is too short for a key.
+            return Some(Concurrency::Exclusive);
         }
+        self.reader.api_key().map(|key| self.shared.service.concurrency(key))
     }
 
     /// The length of the frame being received; `None` if the length has not arrived or is invalid.
     fn next_length(&mut self) -> Option<usize> {
-        if let Some(incoming) = self.incoming() {
+        if let Some(incoming) = &self.incoming {
             return Some(incoming.length);
         }
 
@@ -168,8 +148,7 @@ impl ConnectionTask {
 
         match frame_length(prefix, self.is_first_frame, lengths, budget) {
             Ok(length) => {
-                let incoming = Incoming { length, since: self.now, is_paused: false, memory: None };
-                self.next = NextRequest::Arriving(incoming);
+                self.incoming = Some(Incoming { length, since: self.now, is_paused: false, memory: None });
                 Some(length)
             }
             Err(refusal) => {
@@ -182,7 +161,7 @@ impl ConnectionTask {
 
     /// Ready when memory is reserved for the received frame.
     fn poll_memory(&mut self, cx: &mut Context<'_>, length: usize) -> Poll<()> {
-        let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Ready(()) };
+        let Some(incoming) = &mut self.incoming else { return Poll::Ready(()) };
         if incoming.memory.is_none() && self.frames_bytes + length <= OWN_BYTES {
             return Poll::Ready(());
         }
@@ -191,7 +170,7 @@ impl ConnectionTask {
         incoming.memory.get_or_insert_with(new).poll_whole(cx, length)
     }
 
-    fn start(&mut self, Arrived { concurrency, frame, mut reservation }: Arrived) {
+    fn start(&mut self, concurrency: Concurrency, frame: Bytes, mut reservation: Reservation) {
         let api_key = frame.first_chunk().map_or(-1, |key| i16::from_be_bytes(*key));
         let bytes = frame.len();
         self.frames_bytes += bytes;
@@ -240,7 +219,7 @@ impl ConnectionTask {
 
         // Reserve no memory for an announced length before data arrives.
         ready!(stream::poll_read_ready(&mut self.stream, cx))?;
-        let NextRequest::Arriving(incoming) = &mut self.next else { return Poll::Pending };
+        let Some(incoming) = &mut self.incoming else { return Poll::Pending };
         let new = || FrameMemory::new(&self.shared.budget, self.reader.api_key(), length);
         let memory = incoming.memory.get_or_insert_with(new);
         if self.reader.trusts(length) {

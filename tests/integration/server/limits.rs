@@ -9,7 +9,8 @@ use ketcd::broker::requests::memory::RequestMemory;
 use ketcd::server::ServerOptions;
 
 use crate::server::service::{
-    Client, ECHO, GATED, LARGE_RESPONSE, TestService, options, request, start, start_with, stays,
+    Client, ECHO, GATED, GATED_EXCLUSIVE, GATED_OVER_QUOTA, LARGE_RESPONSE, TestService, options, request,
+    start, start_with, stays,
 };
 
 #[test]
@@ -61,6 +62,42 @@ fn exhausted_memory_budget_stops_reads_until_memory_is_free() {
     assert_eq!(first.reply().0, 1);
     assert_eq!(second.reply().0, 2);
     eventually_blocking("all memory is given back", || running.server.queued_bytes() == 0);
+}
+
+#[test]
+fn frame_behind_a_request_that_waits_takes_no_memory_from_other_clients() {
+    let running = start(ServerOptions { queued_bytes_max: 300_000, ..options() });
+    let mut waiting = running.connect();
+    waiting.send(&request(1, GATED_EXCLUSIVE, 0, 0));
+    eventually_blocking("the first request waits", || running.service.calls() == 1);
+    let mut sender = waiting.0.try_clone().unwrap();
+    std::thread::spawn(move || sender.write_all(&request(2, ECHO, 0, 200_000)));
+    stays("the frame behind it has no memory", || running.server.queued_bytes() == 0);
+
+    let mut other = running.connect();
+    other.send(&request(3, ECHO, 0, 200_000));
+    assert_eq!(other.reply().0, 3);
+    running.service.gate.add_permits(1);
+    assert_eq!([waiting.reply().0, waiting.reply().0], [1, 2]);
+}
+
+#[test]
+fn frame_that_has_memory_is_completed_although_its_client_exceeds_a_quota_meanwhile() {
+    let running = start(options());
+    let mut client = running.connect();
+    client.send(&request(1, GATED_OVER_QUOTA, 0, 0));
+    let frame = request(2, ECHO, 0, 200_000);
+    client.send(&frame[..100_000]);
+    eventually_blocking("the frame has memory", || running.server.queued_bytes() > 0);
+    running.service.gate.add_permits(1);
+    assert_eq!(client.reply().0, 1);
+
+    client.send(&frame[100_000..]);
+    client.send(&request(3, ECHO, 0, 20_000));
+    assert_eq!(client.reply().0, 2);
+    stays("the next request waits without memory", || {
+        running.service.calls() == 2 && running.server.queued_bytes() == 0
+    });
 }
 
 /// A producer with acks=all waits for a follower, whose Fetch request must not wait for the memory of the

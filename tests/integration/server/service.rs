@@ -28,11 +28,19 @@ pub const PANIC_LATER: u8 = b'q';
 pub const LARGE_RESPONSE: u8 = b'b';
 /// Same as [`GATED`], but no other request of the connection runs at the same time.
 pub const GATED_EXCLUSIVE: u8 = b'x';
+/// Same as [`GATED`], but the response mutes the connection for a day.
+pub const GATED_OVER_QUOTA: u8 = b'o';
 /// The response is the name of the thread that has started the request.
 pub const THREAD: u8 = b't';
 pub const THREAD_EXCLUSIVE: u8 = b'T';
 /// The request keeps its thread for as many milliseconds as its argument says.
 pub const SLOW: u8 = b'w';
+
+/// The API key of the requests beside which no other request of the connection runs.
+const EXCLUSIVE_KEY: u8 = 19;
+
+/// No test waits so long, also not for the part of a time limit that remains when memory is short.
+const DAY: Duration = Duration::from_secs(24 * 3600);
 
 pub struct TestService {
     pub calls: AtomicUsize,
@@ -62,11 +70,8 @@ impl TestService {
 }
 
 impl Service for TestService {
-    fn concurrency(&self, frame: &[u8]) -> Concurrency {
-        match frame.get(8) {
-            Some(&(GATED_EXCLUSIVE | THREAD_EXCLUSIVE)) => Concurrency::Exclusive,
-            _ => Concurrency::Append,
-        }
+    fn concurrency(&self, api_key: i16) -> Concurrency {
+        if api_key == i16::from(EXCLUSIVE_KEY) { Concurrency::Exclusive } else { Concurrency::Append }
     }
 
     fn memory(&self) -> &RequestMemory {
@@ -88,13 +93,14 @@ impl Service for TestService {
                     Ok(answer(correlation, Bytes::new()))
                 }))
             }
-            GATED | GATED_EXCLUSIVE => {
+            kind @ (GATED | GATED_EXCLUSIVE | GATED_OVER_QUOTA) => {
+                let pause = if kind == GATED_OVER_QUOTA { DAY } else { Duration::ZERO };
                 // The frame is kept until the response is ready.
                 let gate = self.gate.clone();
                 Reply::Pending(Box::pin(async move {
                     let _frame = frame;
                     gate.acquire_owned().await.unwrap().forget();
-                    Ok(answer(correlation, Bytes::new()))
+                    Ok(Response { pause, ..answer(correlation, Bytes::new()) })
                 }))
             }
             THREAD | THREAD_EXCLUSIVE => {
@@ -126,12 +132,10 @@ fn answer(correlation: i32, rest: Bytes) -> Response {
 
 pub fn options() -> ServerOptions {
     let listener = ListenerOptions::plaintext("PLAINTEXT", "127.0.0.1", 0);
-    // No test waits so long, also not for the part of it that remains when memory is short.
-    let long = Duration::from_secs(24 * 3600);
     ServerOptions {
         data_threads: 2,
-        frame_timeout: long,
-        unread_timeout: long,
+        frame_timeout: DAY,
+        unread_timeout: DAY,
         ..ServerOptions::new(vec![listener])
     }
 }
@@ -173,7 +177,8 @@ pub fn stays(what: &str, holds: impl Fn() -> bool) {
 
 /// A frame with its length. The head of this file describes `kind`.
 pub fn request(correlation: i32, kind: u8, argument: u16, padding: usize) -> Vec<u8> {
-    let mut frame = vec![0, 3, 0, 12];
+    let api_key = if matches!(kind, GATED_EXCLUSIVE | THREAD_EXCLUSIVE) { EXCLUSIVE_KEY } else { 3 };
+    let mut frame = vec![0, api_key, 0, 12];
     frame.extend_from_slice(&correlation.to_be_bytes());
     frame.push(kind);
     frame.extend_from_slice(&argument.to_be_bytes());
