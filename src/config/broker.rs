@@ -58,7 +58,6 @@ pub fn build(
         advertised_listeners: advertised,
         replication: ReplicationConfig {
             inter_broker_listener: inter_broker.map(|(name, _)| name),
-            fetch_response_max_bytes: fetch_response_max_bytes(&keys.replication, memory_limit_bytes),
             ..keys.replication
         },
         between_brokers,
@@ -93,13 +92,6 @@ impl BrokerConfig {
 fn default_fetchers(data_threads: usize) -> usize {
     const MOST: usize = 8;
     (data_threads / 2).clamp(1, MOST)
-}
-
-/// `replica.fetch.response.max.bytes` within the memory limit. A larger batch is still fetched, as the only
-/// one of its response.
-fn fetch_response_max_bytes(keys: &ReplicationConfig, memory_limit_bytes: usize) -> i32 {
-    let most = MemoryPool::ReplicaFetches.of(memory_limit_bytes) / keys.fetchers.max(1);
-    keys.fetch_response_max_bytes.min(i32::try_from(most).unwrap_or(i32::MAX))
 }
 
 fn check_per_ip_overrides(settings: &Settings, problems: &mut Vec<Problem>) {

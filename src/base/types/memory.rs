@@ -45,7 +45,7 @@ pub enum MemoryPool {
     Cleaner,
     /// One decoded request of another broker, which never waits for memory.
     DecodedRequest,
-    /// The responses that the fetchers of a follower get from one leader.
+    /// The responses that the fetchers of a follower get from all leaders.
     ReplicaFetches,
     /// The page cache with the next records of all readers that are behind. Their responses may load as much
     /// again, into the page cache that the other pools leave. With more, Linux would evict records before

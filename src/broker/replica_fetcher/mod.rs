@@ -11,6 +11,7 @@
 
 mod failures;
 mod inbox;
+mod memory;
 mod progress;
 mod response;
 mod session;
@@ -34,6 +35,7 @@ use tokio::runtime::{Builder, Runtime};
 
 use self::failures::FailureReport;
 use self::inbox::Inbox;
+use self::memory::ResponseMemory;
 use self::progress::{Progress, WorkerKind};
 use self::worker::Worker;
 use super::context::links::Links;
@@ -63,6 +65,7 @@ struct FetcherContext {
     /// Limits the fetches of partitions with [`Followed::is_throttled`]. One response may exceed the rate;
     /// the next fetch waits.
     throttle: SharedThrottle,
+    response_memory: ResponseMemory,
 }
 
 #[derive(Default)]
@@ -115,10 +118,11 @@ impl PartialEq for Followed {
 }
 
 impl Fetchers {
-    /// Starts no thread before a partition is followed.
+    /// Starts no thread before a partition is followed. The responses of all leaders share `response_bytes`.
     pub fn new(
         me: BrokerId,
         config: ReplicationConfig,
+        response_bytes: usize,
         security: Arc<ClientSecurity>,
         links: Arc<Links>,
     ) -> Self {
@@ -130,6 +134,7 @@ impl Fetchers {
             epoch: AtomicI64::new(-1),
             stopped: Mutex::new(HashSet::new()),
             throttle: SharedThrottle::default(),
+            response_memory: ResponseMemory::new(response_bytes),
         };
         Self { shared: Arc::new(shared), state: Mutex::default() }
     }

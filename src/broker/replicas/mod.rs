@@ -27,6 +27,7 @@ mod trims;
 
 use std::sync::Arc;
 
+use ketcd_base::types::memory::MemoryPool;
 use ketcd_config::Dynamic;
 use ketcd_replication::{Losses, PartitionEvents};
 use parking_lot::Mutex;
@@ -71,6 +72,7 @@ impl Replicas {
         let fetchers = Fetchers::new(
             cx.id(),
             cx.broker_config().replication.clone(),
+            MemoryPool::ReplicaFetches.of(cx.broker_config().memory_limit_bytes),
             Arc::clone(&peers.security),
             Arc::clone(&cx.links),
         );

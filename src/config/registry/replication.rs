@@ -26,8 +26,8 @@ keys! {
         fetch_min_bytes: i32 = "replica.fetch.min.bytes = 1 (int high)";
         /// Maximum bytes per partition in a follower's fetch response.
         fetch_max_bytes: i32 = "replica.fetch.max.bytes = 1048576 (int >=0)";
-        /// Maximum size of a follower's fetch response. It is lowered to 1/32 of the memory limit, divided by
-        /// num.replica.fetchers.
+        /// Maximum size of a follower's fetch response. The responses of all leaders together take at most
+        /// 1/32 of the memory limit.
         fetch_response_max_bytes: i32 = "replica.fetch.response.max.bytes = 10485760 (int >=0)";
         /// Maximum time that the leader waits for data before it responds to a follower's fetch.
         fetch_wait_max_ms: i32 = "replica.fetch.wait.max.ms = 500 (int high)";

@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicUsize, Ordering};
 use std::time::Duration;
 
 use bytes::{Buf as _, Bytes, BytesMut};
@@ -49,6 +49,8 @@ pub struct Leader {
     pub senders: Mutex<BTreeSet<(i32, i64)>>,
     /// Maximum wait of each request, in ms.
     pub waits: Mutex<Vec<i32>>,
+    /// The size limit of the latest request.
+    pub max_bytes: AtomicI32,
     pub divergences: AtomicUsize,
     /// Responses with one of `faults`.
     pub failures: AtomicUsize,
@@ -83,6 +85,7 @@ impl Leader {
             asked: Mutex::default(),
             senders: Mutex::default(),
             waits: Mutex::default(),
+            max_bytes: AtomicI32::new(0),
             divergences: AtomicUsize::new(0),
             failures: AtomicUsize::new(0),
             connections: AtomicUsize::new(0),
@@ -153,6 +156,7 @@ impl Leader {
         let from = ReplicaEntry { id: BrokerId(from.replica_id), epoch: BrokerEpoch(from.replica_epoch) };
         self.senders.lock().insert((from.id.get(), from.epoch.get()));
         self.waits.lock().push(request.max_wait_ms);
+        self.max_bytes.store(request.max_bytes, Ordering::SeqCst);
         let key = |id, index| PartitionKey { topic: TopicKey::Id(TopicId::new(id).unwrap()), index };
         let leader_epoch = |raw: i32| (raw >= 0).then_some(LeaderEpoch(raw));
         let wanted = request.topics.iter().flat_map(|topic| {

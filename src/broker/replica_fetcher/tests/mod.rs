@@ -24,9 +24,12 @@ use self::replica::*;
 use super::Fetchers;
 use crate::context::links::Links;
 
+/// The memory that the responses of all leaders share.
+const RESPONSE_BYTES: i32 = 8 << 20;
+
 fn fetchers_with(keys: ReplicationConfig) -> Fetchers {
     let links = Links::new(keys.link_timeout, support::TIMEOUT, Clock::system());
-    Fetchers::new(BrokerId(ME), keys, Arc::default(), links)
+    Fetchers::new(BrokerId(ME), keys, RESPONSE_BYTES as usize, Arc::default(), links)
 }
 
 async fn equal(leader: &Replica, follower: &Replica, index: usize) {
@@ -374,6 +377,35 @@ async fn follower_switches_to_next_leader_at_once_and_ignores_previous_one() {
             equal(leader, &follower, index).await;
         }
     }
+}
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn responses_of_all_leaders_share_the_memory() {
+    let config = topic_config();
+    let leaders = [0, 2].map(|id| Replica::new(id, 2, &config));
+    let follower = Replica::new(ME, 2, &config);
+    let served = leaders.each_ref().map(|leader| Leader::new(leader.partitions.clone()));
+    let sockets = [served[0].serve().await, served[1].serve().await];
+    let image = image(&[(0, &sockets[0].address), (2, &sockets[1].address)]);
+    let fetchers = fetchers_with(keys());
+    fetchers.set_brokers(&image, follower.me);
+    for (index, leader) in leaders.iter().enumerate() {
+        let state = record(leader.me.id.get(), 4, &[leader.me.id.get(), ME]);
+        leader.take(&image, &state);
+        take_role(&follower.partitions[index], follower.me, &image, &state);
+        fetchers.follow(&follower.partitions[index], &state);
+    }
+
+    // A record ends the wait of a fetch, and the next fetch has the present limit.
+    let has_limit = |index: usize, bytes| {
+        lead(&leaders[index].partitions[index], 4, &["v"]);
+        served[index].max_bytes.load(Ordering::SeqCst) == bytes
+    };
+    for index in 0..2 {
+        eventually("each leader has half", async || has_limit(index, RESPONSE_BYTES / 2)).await;
+    }
+    fetchers.forget((topic(), 1));
+    eventually("the last leader has all", async || has_limit(0, RESPONSE_BYTES)).await;
 }
 
 #[tokio::test(flavor = "multi_thread", worker_threads = 2)]

@@ -68,13 +68,8 @@ impl Replica {
     }
 
     pub fn take(&self, image: &Arc<ClusterImage>, state: &Arc<PartitionImage>) {
-        let rules =
-            Rules { min_insync_replicas: 1, lag_max: Duration::from_secs(30), followers_serve: false };
         for partition in &self.partitions {
-            let state = Arc::clone(state);
-            let image = Arc::clone(image);
-            partition.apply(&Applied { state, image, me: self.me, rules });
-            partition.ready().wait_blocking().unwrap();
+            take_role(partition, self.me, image, state);
         }
     }
 
@@ -99,6 +94,18 @@ impl Replica {
         }
         bytes
     }
+}
+
+/// Gives one partition of the broker `me` the role that `state` assigns to it.
+pub fn take_role(
+    partition: &Arc<Partition>,
+    me: ReplicaEntry,
+    image: &Arc<ClusterImage>,
+    state: &Arc<PartitionImage>,
+) {
+    let rules = Rules { min_insync_replicas: 1, lag_max: Duration::from_secs(30), followers_serve: false };
+    partition.apply(&Applied { state: Arc::clone(state), image: Arc::clone(image), me, rules });
+    partition.ready().wait_blocking().unwrap();
 }
 
 /// Record of a partition with the replicas 0, 1 and 2. Brokers 0 and 2 lead, broker 1 follows.

@@ -238,6 +238,7 @@ impl Worker {
         self.empty_responses = 0;
         self.moved = self.partitions.keys().copied().collect();
 
+        let memory = self.shared.response_memory.share();
         let mut pending = VecDeque::new();
         let mut has_interrupted = false;
         let mut next_check = tokio::time::Instant::now() + CHECK_INTERVAL;
@@ -266,7 +267,7 @@ impl Worker {
                 has_interrupted = connection.under_way() > 0;
                 let wait = if has_interrupted { Duration::ZERO } else { self.max_wait() };
                 let time_limit = self.shared.config.socket_timeout + wait;
-                let request = self.next_request(wait);
+                let request = self.next_request(wait, memory.bytes());
                 match tokio::time::timeout(time_limit, connection.send(&request)).await {
                     Ok(Ok(())) => pending.push_back(self.pending_fetch(wait)),
                     Ok(Err(error)) => return Ended::Lost(error),
@@ -332,7 +333,7 @@ impl Worker {
         shortest.saturating_mul(1 << self.empty_responses.min(16)).min(longest)
     }
 
-    fn next_request(&mut self, wait: Duration) -> FetchRequest {
+    fn next_request(&mut self, wait: Duration, memory_bytes: i32) -> FetchRequest {
         let config = &self.shared.config;
         FetchRequest {
             replica_state: ReplicaState {
@@ -341,7 +342,7 @@ impl Worker {
             },
             max_wait_ms: i32::try_from(wait.as_millis()).unwrap_or(i32::MAX),
             min_bytes: config.fetch_min_bytes,
-            max_bytes: config.fetch_response_max_bytes,
+            max_bytes: config.fetch_response_max_bytes.min(memory_bytes),
             ..self.session.request()
         }
     }
