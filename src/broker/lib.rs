@@ -204,7 +204,7 @@ impl Broker {
         task::spawn_tracked(tasks, context::clocks::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, context::recovering_logs::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, context::settings_check::run(self.cx.clone(), stop.clone()));
-        task::spawn_tracked(tasks, replicas::set_aside::run(self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, replicas::stray_expiry::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, drain::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, failure_detector::run(self.elections.clone(), stop.clone()));
         task::spawn_tracked(tasks, links::run(self.cx.clone(), self.peers.security.clone(), stop.clone()));

@@ -134,7 +134,7 @@ impl Reconciler {
         self.lives.delete_topics(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);
         if is_restore || changed.iter().any(|id| self.is_renamed(image, *id)) {
-            self.set_renamed_topics_aside(image);
+            self.keep_renamed_topics_as_strays(image);
         }
         if is_restore {
             // A restored topic may need the directory of a lost one.
@@ -234,7 +234,7 @@ impl Reconciler {
     }
 
     /// Keeps the logs of topics that have got another name as strays. They are taken back under that name.
-    fn set_renamed_topics_aside(&mut self, image: &ClusterImage) {
+    fn keep_renamed_topics_as_strays(&mut self, image: &ClusterImage) {
         let mut renamed = self.cx.partitions.topics();
         renamed.retain(|held| self.is_renamed(image, held.id));
         let ids: Vec<TopicId> = renamed.iter().map(|held| held.id).collect();

@@ -109,7 +109,7 @@ async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, st
     } else if Offset::ZERO < start
         && log_start == start
         && start < log_end
-        && gives_way(replicas, leader, follower).await
+        && may_be_emptied(replicas, leader, follower).await
     {
         partition.empty_while_offline(state.leader_epoch, start, log_end).await
     } else {
@@ -125,7 +125,7 @@ async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, st
 
 /// Returns whether a follower whose log begins where its leader's does should give up its remaining records
 /// too. Those records keep their whole segment on the disk, and that may be the log's only segment.
-async fn gives_way(replicas: &Replicas, leader: BrokerId, follower: &FullFollower) -> bool {
+async fn may_be_emptied(replicas: &Replicas, leader: BrokerId, follower: &FullFollower) -> bool {
     let FullFollower { partition, state, .. } = follower;
     let log = FullLog {
         is_mostly_deleted: partition.log().is_mostly_deleted(),

@@ -11,7 +11,7 @@
 //! | `isr.rs`, `links.rs`, `offline.rs`, `trims.rs` | write changes of partition records to etcd |
 //! | `failed_disks.rs`, `full_followers.rs` | announce bad disks; free space on full disks |
 //! | `damage/`, `committed.rs` | run the jobs of repairs, and report lost records |
-//! | `removal.rs`, `set_aside.rs` | delete logs that are no longer needed |
+//! | `removal.rs`, `stray_expiry.rs` | delete logs and strays that are no longer needed |
 
 mod committed;
 pub mod damage;
@@ -22,7 +22,7 @@ mod links;
 pub(super) mod lives;
 mod offline;
 mod removal;
-pub(super) mod set_aside;
+pub(super) mod stray_expiry;
 mod trims;
 
 use std::sync::Arc;

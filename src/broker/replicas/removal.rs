@@ -166,7 +166,7 @@ impl LogRemover {
             work.push(await_removals(topic, removals));
         }
         if self.unfinished.is_empty() {
-            *self.restore.set_aside_after.lock() = Some(image.position().restore());
+            *self.restore.renamed_after.lock() = Some(image.position().restore());
         }
 
         for (topic, records) in std::mem::take(&mut self.to_confirm) {
@@ -255,8 +255,8 @@ fn await_removals(topic: TopicId, removals: Vec<Removal>) -> Work {
 /// `records` has the index of each partition and the partition epoch that the image showed.
 fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, PartitionEpoch)>) -> Work {
     Box::pin(async move {
-        let stand = cx.metadata.partitions_unchanged(topic.id, records.clone()).await;
-        match &stand {
+        let answer = cx.metadata.partitions_unchanged(topic.id, records.clone()).await;
+        match &answer {
             Ok(true) => {}
             Ok(false) => {
                 warn!(
@@ -271,7 +271,7 @@ fn confirm(cx: Arc<BrokerContext>, topic: Arc<TopicImage>, records: Vec<(i32, Pa
                 );
             }
         }
-        let is_current = stand.unwrap_or(false);
+        let is_current = answer.unwrap_or(false);
         if !is_current {
             tokio::time::sleep(RETRY_AFTER).await;
         }

@@ -121,7 +121,7 @@ impl LogDirs {
         partition: &TopicPartition,
         topic_id: TopicId,
     ) -> Result<Option<Found>, OpenError> {
-        self.set_aside_under_other_name(partition, topic_id)?;
+        self.rename_stray_under_other_name(partition, topic_id)?;
         for log_dir in &self.shared.log_dirs {
             let is_it = |stray: &&RenamedStray| stray.is_of(topic_id, partition.partition);
             let Some(RenamedStray { name, .. }) = log_dir.renamed_strays.lock().iter().find(is_it).cloned()
@@ -158,7 +158,7 @@ impl LogDirs {
     }
 
     /// Renames a stray of this topic id and partition number that still has its topic's old name.
-    fn set_aside_under_other_name(
+    fn rename_stray_under_other_name(
         &self,
         partition: &TopicPartition,
         topic_id: TopicId,
@@ -193,7 +193,7 @@ impl LogDirs {
 
     /// The directories of the strays with a [`SetAsideNote`], except those whose id `is_in_use`. Reads memory
     /// only.
-    pub fn set_aside(&self, is_in_use: impl Fn(TopicId) -> bool) -> Vec<(PathBuf, SetAsideNote)> {
+    pub fn expiring_strays(&self, is_in_use: impl Fn(TopicId) -> bool) -> Vec<(PathBuf, SetAsideNote)> {
         let mut found = Vec::new();
         for log_dir in &self.shared.log_dirs {
             let strays = log_dir.renamed_strays.lock();

@@ -39,13 +39,14 @@ fn reason_to_be_offline(condition: &Condition<'_>) -> Option<OfflineReason> {
     let (_, state) = at.found()?;
 
     // Without etcd no other replica can take over, so going offline would only stop clients from reading.
-    let can_give_way = |reason| reaches_etcd && offline::is_served_by_another(at.image, state, me.id, reason);
+    let is_dispensable =
+        |reason| reaches_etcd && offline::is_served_by_another(at.image, state, me.id, reason);
     let is_last_copy =
         |reason| offline::decide(at, me, reason, role_epoch, rules) == Decision::Reached(Stage::LastCopy);
     match condition.health {
         LogHealth::Works => None,
-        LogHealth::NotWritten => Some(OfflineReason::NotWritten).filter(|reason| can_give_way(*reason)),
-        LogHealth::Hangs => Some(OfflineReason::Hangs).filter(|reason| can_give_way(*reason)),
+        LogHealth::NotWritten => Some(OfflineReason::NotWritten).filter(|reason| is_dispensable(*reason)),
+        LogHealth::Hangs => Some(OfflineReason::Hangs).filter(|reason| is_dispensable(*reason)),
         LogHealth::NotOpened => Some(OfflineReason::NotOpened).filter(|reason| !is_last_copy(*reason)),
         LogHealth::Offline => Some(OfflineReason::Offline).filter(|reason| !is_last_copy(*reason)),
     }

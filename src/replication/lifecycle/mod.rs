@@ -25,6 +25,7 @@
 //! | `leading.rs` | what a leader with damaged records does |
 //! | `agreeing.rs` | when a leader agrees that a follower cuts its log |
 //! | `full.rs` | when a follower with a full disk empties its log |
+//! | `other_disks.rs` | which partitions may lack records that another process with this id has accepted |
 //! | `removal.rs` | when a log is deleted, and when it is kept as a stray |
 //! | `strays.rs` | when a stray is deleted |
 //!
@@ -49,6 +50,7 @@ mod disk;
 pub mod full;
 mod leading;
 mod opening;
+pub mod other_disks;
 mod removal;
 mod repair;
 pub mod repair_steps;
@@ -237,7 +239,7 @@ impl Life {
             Event::ImageApplied { at, me } => self.ask_whether_moved(at, me),
             Event::EtcdAnswered { at, epoch, is_current } => self.delete_if_confirmed(at, epoch, is_current),
             Event::TopicDeleted { revision, can_be_undone } => self.end_with_topic(revision, can_be_undone),
-            Event::TopicRenamed => self.keep_unassigned(),
+            Event::TopicRenamed => self.keep_unassigned_as_stray(),
             Event::EtcdRestored => self.note_restore(),
         }
     }

@@ -110,12 +110,12 @@ impl Life {
     /// Ends the wait of an unassigned replica for its deletion, because no partition record proves any more
     /// that other brokers have its records (rule E18).
     pub(super) fn note_restore(&mut self) -> Vec<Action> {
-        if mutated(Mutation::E18Deletes) { Vec::new() } else { self.keep_unassigned() }
+        if mutated(Mutation::E18Deletes) { Vec::new() } else { self.keep_unassigned_as_stray() }
     }
 
     /// Turns the open log of an unassigned replica into a stray. A log that is not open is found on the disk
     /// again, and is judged again then.
-    pub(super) fn keep_unassigned(&mut self) -> Vec<Action> {
+    pub(super) fn keep_unassigned_as_stray(&mut self) -> Vec<Action> {
         match self.place {
             Place::Unassigned { used: Some(_), .. } => return self.keep_as_stray(StrayReason::WentBack),
             Place::Unassigned { used: None, .. } => self.place = Place::Unopened { is_hidden: false },

@@ -68,13 +68,13 @@ pub struct AfterRestore {
     pub(crate) peers: Arc<Peers>,
     restored_topics: Mutex<SelectedTopics>,
     /// The last restore after which the logs that are not assigned here were set aside.
-    pub(crate) set_aside_after: Mutex<Option<RestoreId>>,
+    pub(crate) renamed_after: Mutex<Option<RestoreId>>,
 }
 
 impl AfterRestore {
     pub fn new(cx: Arc<BrokerContext>, peers: Arc<Peers>) -> Arc<Self> {
         let restored_topics = Mutex::new(SelectedTopics::new(is_restored));
-        Arc::new(Self { cx, peers, restored_topics, set_aside_after: Mutex::default() })
+        Arc::new(Self { cx, peers, restored_topics, renamed_after: Mutex::default() })
     }
 
     /// The partitions whose record in `image` comes from a backup.
@@ -109,7 +109,7 @@ impl AfterRestore {
     /// Carries out the elections and changes that follow from the reported logs. Returns whether nothing is
     /// left to do.
     async fn settle_restored(self: &Arc<Self>, image: &Arc<ClusterImage>) -> bool {
-        if !self.has_set_logs_aside(image) {
+        if !self.has_renamed_logs(image) {
             return false;
         }
 
@@ -118,7 +118,7 @@ impl AfterRestore {
         let mut added = BTreeSet::new();
         if has_strays {
             let here = Arc::clone(self);
-            added = self.cx.log_dirs.on_storage_thread(move || here.give_up_unused_strays()).await;
+            added = self.cx.log_dirs.on_storage_thread(move || here.settle_left_over_strays()).await;
         }
 
         let mut waiting = Waiting::default();
@@ -207,7 +207,7 @@ impl AfterRestore {
 
     /// Carries out [`strays::left_over`] for each stray. Returns the topics for which this broker has records
     /// of partitions that etcd lacks. Waits for the disks.
-    fn give_up_unused_strays(&self) -> BTreeSet<TopicId> {
+    fn settle_left_over_strays(&self) -> BTreeSet<TopicId> {
         let renamed = self.renamed_strays();
         // ORDER: the image is not older than the one for which these logs were renamed.
         let image = self.cx.image();

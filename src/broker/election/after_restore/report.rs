@@ -55,14 +55,14 @@ impl LogReports {
 impl AfterRestore {
     /// Whether this broker has applied the restore in `image`, and renamed the logs that it does not assign
     /// here. Until then, a log may be under neither of its names.
-    pub(super) fn has_set_logs_aside(&self, image: &ClusterImage) -> bool {
-        *self.set_aside_after.lock() == Some(image.position().restore())
+    pub(super) fn has_renamed_logs(&self, image: &ClusterImage) -> bool {
+        *self.renamed_after.lock() == Some(image.position().restore())
     }
 
     /// This broker's report. Waits for the disks.
     pub fn report_logs(&self) -> Option<RestoredLogs> {
         let image = self.cx.image();
-        if self.cx.metadata.is_fenced() || !self.has_set_logs_aside(&image) {
+        if self.cx.metadata.is_fenced() || !self.has_renamed_logs(&image) {
             return None;
         }
 

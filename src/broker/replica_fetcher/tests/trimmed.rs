@@ -48,7 +48,7 @@ async fn former_leader_forgets_the_transaction_whose_marker_was_trimmed() {
                 .await;
 
             assert_eq!(log.last_stable_offset(), at(LEADER_START + 1), "{isr:?}, {end}");
-            assert_eq!(follower.dirs.set_aside(|id| id == topic()).len(), 0, "{isr:?}, {end}");
+            assert_eq!(follower.dirs.expiring_strays(|id| id == topic()).len(), 0, "{isr:?}, {end}");
         }
     }
 }
@@ -69,6 +69,6 @@ async fn records_that_cannot_be_compared_after_an_unclean_election_are_set_aside
         eventually("the follower has the new record", async || log.high_watermark() > at(LEADER_START)).await;
 
         assert_eq!(log.last_stable_offset(), at(LEADER_START + 1));
-        assert_eq!(follower.dirs.set_aside(|id| id == topic()).len(), 1);
+        assert_eq!(follower.dirs.expiring_strays(|id| id == topic()).len(), 1);
     }
 }

@@ -13,7 +13,6 @@
 
 pub(super) mod checks;
 mod leading;
-mod other_disks;
 pub(super) mod repair;
 pub(crate) mod reported;
 

@@ -15,11 +15,11 @@ use ketcd_base::types::{TopicPartition, task};
 use ketcd_client::reports::LostRange;
 use ketcd_log::Hole;
 use ketcd_metadata::image::{ClusterImage, ReplicaEntry};
+use ketcd_replication::lifecycle::other_disks::OtherDisks;
 use ketcd_replication::{LossesSnapshot, Partition};
 use parking_lot::Mutex;
 use serde::{Deserialize, Serialize};
 
-use super::other_disks::OtherDisks;
 use crate::context::partitions::PartitionId;
 use crate::replicas::Replicas;
 use ketcd_replication::lifecycle::PACE;

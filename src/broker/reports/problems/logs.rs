@@ -80,7 +80,7 @@ impl Reports {
 
     pub(super) fn records_set_aside(&self) -> Option<Problem> {
         let image = self.cx.image();
-        let strays = self.cx.log_dirs.set_aside(|id| image.topics.contains_key(&id));
+        let strays = self.cx.log_dirs.expiring_strays(|id| image.topics.contains_key(&id));
         let (first, _) = strays.first()?;
 
         let logs = count_with_first(strays.len(), "stray log", first.display());

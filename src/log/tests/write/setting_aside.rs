@@ -122,7 +122,7 @@ fn replica_that_was_moved_away_is_kept_if_it_has_missed_an_unclean_election() {
     for (election, kept) in [(None, 0), (Some(LeaderEpoch(0)), 0), (Some(ELECTION), 1)] {
         let fixture = Fixture::new();
         fixture.dirs().delete_log(&log_with(&fixture, 0..4), ANY_REASON, election).wait_blocking().unwrap();
-        assert_eq!(fixture.dirs().set_aside(|_| false).len(), kept, "{election:?}");
+        assert_eq!(fixture.dirs().expiring_strays(|_| false).len(), kept, "{election:?}");
     }
 }
 

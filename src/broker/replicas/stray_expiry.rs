@@ -22,13 +22,13 @@ pub async fn run(cx: Arc<BrokerContext>, stop: CancellationToken) {
 
 async fn delete_expired(cx: &BrokerContext) {
     // With an outdated image, this broker would miss a longer retention or an adoption (rule S16).
-    if cx.log_dirs.set_aside(|_| false).is_empty() || !cx.has_current_settings().await {
+    if cx.log_dirs.expiring_strays(|_| false).is_empty() || !cx.has_current_settings().await {
         return;
     }
 
     let image = cx.image();
     let mut deletions = Vec::new();
-    for (directory, note) in cx.log_dirs.set_aside(|id| image.topics.contains_key(&id)) {
+    for (directory, note) in cx.log_dirs.expiring_strays(|id| image.topics.contains_key(&id)) {
         // Without its topic, the retention of a stray is unknown.
         let Some(topic) = image.topic_by_id(note.topic) else { continue };
         let age_ms = cx.clock.earliest_ms().saturating_sub(note.at_ms);

@@ -1,5 +1,5 @@
 //! Finds the partitions whose newest records may be only on the disks of another broker with this id
-//! (rule S9). This file does no I/O.
+//! (rule S9).
 //!
 //! For example, broker 1 has the only replica of a partition, and runs with the broker epoch 10. While it is
 //! offline, a second broker starts with the id 1 by mistake, gets the epoch 20, and accepts records. When the
@@ -9,21 +9,21 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_base::types::BrokerEpoch;
+use ketcd_base::types::{BrokerEpoch, TopicId};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
 use serde::{Deserialize, Serialize};
 
-use crate::context::partitions::PartitionId;
-
+/// What a broker remembers of the registrations that have used its disks.
+///
 /// The names of the fields are part of the format of the file `ketcd-damage`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(super) struct OtherDisks {
+pub struct OtherDisks {
     /// The last registration that has used this broker's disks. `None` for new disks, which lack whole logs
     /// and report that instead.
     pub broker_epoch: Option<BrokerEpoch>,
     /// The partitions that may lack records. They stay until an operator accepts the loss.
-    pub on_other_disks: BTreeSet<PartitionId>,
+    pub on_other_disks: BTreeSet<(TopicId, i32)>,
 }
 
 impl OtherDisks {
