@@ -4,6 +4,8 @@ use std::fmt;
 
 use ketcd_base::types::text::printable;
 
+use super::checks::TIERED;
+use super::registry::BROKER_KEYS;
 use super::sources::origin::Origin;
 
 /// How bad a [`Problem`] is.
@@ -60,6 +62,16 @@ impl Problem {
     /// An error if it matters, else a warning.
     pub(super) fn error_if(matters: bool, headline: impl Into<String>) -> Self {
         if matters { Self::error(headline) } else { Self::warning(headline) }
+    }
+
+    /// Returns whether the problem is about a setting of the object store.
+    pub fn concerns_store(&self) -> bool {
+        self.key.as_ref().is_some_and(|key| key.starts_with("remote.storage.") || key == TIERED)
+    }
+
+    /// Returns whether the problem is about one setting of a broker, and so hides no other setting.
+    pub fn concerns_known_key(&self) -> bool {
+        self.key.as_ref().is_some_and(|key| BROKER_KEYS.get(key).is_some())
     }
 
     pub(super) fn about(mut self, key: &str) -> Self {

@@ -167,8 +167,7 @@ impl SourceArgs {
         let is_given = self.config.is_some() || !self.set.is_empty();
         problems.retain(|problem| {
             // A file that cannot be read, or a misspelt name, may hide a setting of the store.
-            let name = problem.headline.split(' ').next().unwrap_or_default();
-            problem.headline.contains("remote.storage") || (is_given && BROKER_KEYS.get(name).is_none())
+            problem.concerns_store() || (is_given && !problem.concerns_known_key())
         });
         Ok(unless_errors(settings, problems)?.store())
     }

@@ -42,9 +42,7 @@ impl StoreArgs {
         let (settings, mut problems) =
             config::inspect(&load_options(Mode::Broker, self.config.clone(), self.set.clone()));
         let is_given = self.config.is_some() || !self.set.is_empty();
-        problems.retain(|it| {
-            it.severity == Severity::Error && (is_given || it.headline.contains("remote.storage"))
-        });
+        problems.retain(|it| it.severity == Severity::Error && (is_given || it.concerns_store()));
         if problems.is_empty() { Ok(settings.store()) } else { Err(refuse(&ConfigErrors { problems })) }
     }
 }
