@@ -131,7 +131,7 @@ impl Reconciler {
         let changed = image.changed_topics(&self.seen);
         self.broker.admin.mirror_names.observe(&self.seen, image, &changed, self.cx.clock.moment());
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
-        self.lives.delete_topics(image, &self.seen, &changed);
+        self.lives.find_unneeded_logs(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);
         if is_restore || changed.iter().any(|id| self.is_renamed(image, *id)) {
             self.keep_renamed_topics_as_strays(image);

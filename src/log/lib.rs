@@ -204,7 +204,7 @@ pub use log_dir::gate::{PastRemoval, Permit};
 pub use log_dir::hang::Hang;
 pub use log_dir::identity::invalidate_segment_lists;
 pub use log_dir::settings_check::SettingsChecks;
-pub use log_dir::strays::{Extent, MAY_COME_BACK, SetAsideNote};
+pub use log_dir::strays::{Extent, MAY_COME_BACK, NAME_IS_TAKEN, SetAsideNote};
 pub use log_dir::{LogDirsOptions, LogOptions, ScrubOptions};
 pub use manager::strays::Stray;
 pub use manager::{DirectoryInfo, LogDirs, UnopenedAdoption};

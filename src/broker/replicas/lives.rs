@@ -121,6 +121,7 @@ impl Lives {
     ) -> Option<Arc<Partition>> {
         let id = (topic.id, index);
         let name = TopicPartition::new(topic.name.clone(), index);
+        self.clear_name(id, &name);
         let assignment = Assignment {
             at: image.at(topic.id, index),
             me: self.cx.id(),
@@ -139,15 +140,27 @@ impl Lives {
         partition
     }
 
+    /// Tells the unassigned replicas whose open logs keep the replica `id` from a log of this `name`: its own
+    /// log under an earlier name of its topic, and another topic's log under this name.
+    fn clear_name(&mut self, id: PartitionId, name: &TopicPartition) {
+        let has_old_name = |replica: &Replica| replica.partition.is_some() && replica.name != *name;
+        if self.unassigned.get(&id).is_some_and(has_old_name) {
+            self.tell_one_unassigned(id, Event::TopicRenamed);
+        }
+        if let Some(other) = self.cx.log_dirs.log(name).filter(|log| log.topic_id() != id.0) {
+            self.tell_one_unassigned((other.topic_id(), id.1), Event::NameTaken);
+        }
+    }
+
     /// Handles a hosted replica that the image no longer has on this broker.
     pub fn unassign(&mut self, partition: &Arc<Partition>) {
         let replica = self.take_hosted(partition);
         self.tell(replica, Event::Unassigned { used: partition.partition_epoch() });
     }
 
-    /// Handles the `changed` topics that `image` marks as deleted. Then reports the logs of other topics that
-    /// are on the disks and not open. `before` is the previously applied image.
-    pub fn delete_topics(
+    /// Finds the logs that `image` no longer needs: those of the `changed` topics that it marks as deleted,
+    /// and the unopened logs of replicas that have moved away. `before` is the previously applied image.
+    pub fn find_unneeded_logs(
         &mut self,
         image: &Arc<ClusterImage>,
         before: &ClusterImage,
@@ -373,6 +386,12 @@ impl Lives {
     fn tell(&mut self, mut replica: Replica, event: Event<'_>) {
         self.step(&mut replica, event);
         self.put(replica);
+    }
+
+    fn tell_one_unassigned(&mut self, id: PartitionId, event: Event<'_>) {
+        if let Some(replica) = self.unassigned.remove(&id) {
+            self.tell(replica, event);
+        }
     }
 
     fn tell_unassigned<'a>(

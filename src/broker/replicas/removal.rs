@@ -8,7 +8,7 @@ use std::time::Duration;
 use ketcd_base::types::{BrokerEpoch, LeaderEpoch, MaybeFuture, PartitionEpoch, TopicId, TopicPartition};
 use ketcd_base::{error, info, warn};
 use ketcd_controller::housekeeping;
-use ketcd_log::{MAY_COME_BACK, RemovalReason, Unusable};
+use ketcd_log::{MAY_COME_BACK, NAME_IS_TAKEN, RemovalReason, Unusable};
 use ketcd_metadata::DeletionStep;
 use ketcd_metadata::image::{ClusterImage, SelectedTopics, TopicImage};
 use ketcd_replication::lifecycle::{StrayReason, strays};
@@ -25,6 +25,8 @@ const RETRY_AFTER: Duration = Duration::from_secs(1);
 
 /// The reason that is given for keeping a log as a stray because of [`StrayReason::WentBack`].
 const WENT_BACK: &str = "etcd went back to a state in which this broker does not have this partition";
+/// The reason that is given because of [`StrayReason::Renamed`].
+const RENAMED: &str = "its topic has another name now";
 
 /// How long the broker waits before it reports [`MANY_REPORTS`] or more topic deletions to etcd. The request
 /// that deletes those topics may still be running, and needs etcd and this broker first.
@@ -52,9 +54,12 @@ pub(super) struct LogRemover {
     begun: BTreeMap<TopicId, Vec<Removal>>,
     /// The partition epochs that etcd is to confirm, by topic and with the index of each partition.
     to_confirm: BTreeMap<TopicId, Vec<(i32, PartitionEpoch)>>,
-    /// The number of pieces of work that wait for removals, by topic. A failed one stays in the count.
+    /// The number of pieces of work that wait for removals, by topic.
     unfinished: BTreeMap<TopicId, usize>,
-    /// The topics whose open logs are being renamed to strays because of [`StrayReason::WentBack`].
+    /// The topics with a log that a failed disk has kept. The next start removes that log, and reports the
+    /// deletion of its topic to etcd.
+    failed: BTreeSet<TopicId>,
+    /// The topics whose open logs are being renamed to strays although they are not deleted.
     being_renamed: BTreeSet<TopicId>,
     /// The topics that are marked as deleted in etcd.
     deleted: SelectedTopics,
@@ -78,6 +83,7 @@ impl LogRemover {
             begun: BTreeMap::new(),
             to_confirm: BTreeMap::new(),
             unfinished: BTreeMap::new(),
+            failed: BTreeSet::new(),
             being_renamed: BTreeSet::new(),
             deleted: SelectedTopics::new(|_, topic| topic.deleting),
             unreported: BTreeSet::new(),
@@ -113,10 +119,12 @@ impl LogRemover {
         let why = match reason {
             StrayReason::MayComeBack => MAY_COME_BACK,
             StrayReason::WentBack => WENT_BACK,
+            StrayReason::Renamed => RENAMED,
+            StrayReason::NameTaken => NAME_IS_TAKEN,
         };
         let renaming = match &replica.partition {
             Some(partition) => {
-                self.being_renamed.extend((reason == StrayReason::WentBack).then_some(topic));
+                self.being_renamed.extend((reason != StrayReason::MayComeBack).then_some(topic));
                 self.cx.log_dirs.keep_log(partition.log(), why)
             }
             None => self.cx.log_dirs.keep_unopened(&replica.name, why),
@@ -124,7 +132,7 @@ impl LogRemover {
         self.begun.entry(topic).or_default().push((replica.name.clone(), renaming));
     }
 
-    /// Returns whether open logs of the topic are still being renamed because of [`StrayReason::WentBack`].
+    /// Returns whether open logs of a topic that is not deleted are still being renamed to strays.
     pub fn is_renaming(&self, topic: TopicId) -> bool {
         self.being_renamed.contains(&topic)
     }
@@ -188,19 +196,22 @@ impl LogRemover {
     pub fn finish(&mut self, done: RemovalDone, image: &ClusterImage) {
         match done {
             RemovalDone::Report => self.is_reporting = false,
-            // A log that could not be deleted is on a failed disk. It is deleted after a restart, and the
-            // deletion is reported to etcd then.
-            RemovalDone::Logs(_, false) => {}
-            RemovalDone::Logs(topic, true) => {
-                let left = self.unfinished.remove(&topic).unwrap_or_default();
-                if left > 1 {
-                    self.unfinished.insert(topic, left - 1);
-                } else {
-                    self.being_renamed.remove(&topic);
-                }
-                // The deletion of the topic may have become final while its logs were renamed.
-                self.note_deleted_topic(image, topic);
-            }
+            RemovalDone::Logs(topic, are_removed) => self.finish_removals(topic, are_removed, image),
+        }
+    }
+
+    fn finish_removals(&mut self, topic: TopicId, are_removed: bool, image: &ClusterImage) {
+        self.failed.extend((!are_removed).then_some(topic));
+        let left = self.unfinished.remove(&topic).unwrap_or_default();
+        if left > 1 {
+            self.unfinished.insert(topic, left - 1);
+        } else if !self.failed.contains(&topic) {
+            self.being_renamed.remove(&topic);
+        }
+
+        if are_removed {
+            // The deletion of the topic may have become final while its logs were renamed.
+            self.note_deleted_topic(image, topic);
         }
     }
 
@@ -221,7 +232,9 @@ impl LogRemover {
     fn deletion_steps(&mut self, image: &ClusterImage) -> BTreeMap<TopicId, DeletionStep> {
         let mut steps = BTreeMap::new();
         self.unreported.retain(|id| {
-            let has_logs = self.unfinished.contains_key(id) || self.cx.partitions.topic_by_id(*id).is_some();
+            let has_logs = self.unfinished.contains_key(id)
+                || self.failed.contains(id)
+                || self.cx.partitions.topic_by_id(*id).is_some();
             if has_logs {
                 return false;
             }

@@ -22,8 +22,8 @@ use crate::removal_reason::{RemovalReason, UNKNOWN_END};
 use crate::segment::directory_files::DirectoryFiles;
 use crate::segment::scan::{ScanOptions, map_segment, scan};
 
-/// Why a stray is renamed.
-pub(crate) const NAME_IS_TAKEN: &str = "another topic uses the name of its directory";
+/// Why a log is renamed to a stray before a new log is created in its place.
+pub const NAME_IS_TAKEN: &str = "another topic uses the name of its directory";
 
 /// Why the log of a deleted topic is kept.
 pub const MAY_COME_BACK: &str = "its deletion can be undone";
@@ -123,8 +123,8 @@ pub struct Extent {
 }
 
 impl LogDir {
-    /// Whether no operator has removed a renamed stray. Otherwise it causes no further warning. Waits for the
-    /// disk.
+    /// Returns whether the directory of a renamed stray still exists. If an operator has removed a stray with
+    /// a [`SetAsideNote`], it is forgotten, so that health no longer reports it. Waits for the disk.
     pub fn still_has_stray(&self, name: &str) -> bool {
         let size = self.volume.file_size(name);
         if matches!(size, Ok(None)) {

@@ -14,7 +14,7 @@
 //! | Hosted | `Unassigned` | Unassigned |
 //! | Unassigned | `Assigned` | Hosted, with the same log |
 //! | Unassigned | `EtcdAnswered`, if etcd confirms the move | Removed: the log is deleted |
-//! | Unassigned | `EtcdRestored`, `TopicRenamed` | Removed: the log becomes a stray |
+//! | Unassigned | `EtcdRestored`, `TopicRenamed`, `NameTaken` | Removed: the log becomes a stray |
 //! | any | `TopicDeleted` | Removed: the log is deleted, or is a stray while the topic can be undeleted |
 //!
 //! | file | what it decides |
@@ -135,6 +135,8 @@ pub enum Event<'a> {
     TopicDeleted { revision: i64, can_be_undone: bool },
     /// The topic has got another name, by a restore or by an undelete.
     TopicRenamed,
+    /// A replica of another topic needs the name of the log's directory.
+    NameTaken,
     /// etcd was restored to an earlier state.
     EtcdRestored,
 }
@@ -191,7 +193,7 @@ pub enum Action {
     /// Report [`Event::Observed`] at this time.
     WakeAt(Moment),
 
-    /// End the replica's role permanently, and keep its files.
+    /// End the replica's role, and keep its log open. It gets a role again if it is assigned again.
     Close,
     /// Ask etcd whether the partition record still has this epoch, and report [`Event::EtcdAnswered`].
     Confirm(PartitionEpoch),
@@ -206,9 +208,12 @@ pub enum Action {
 pub enum StrayReason {
     /// The deletion of its topic can still be undone.
     MayComeBack,
-    /// etcd went back to an earlier state, or the topic has got another name. Nothing proves that other
-    /// brokers have the records.
+    /// etcd went back to an earlier state. Nothing proves that other brokers have the records.
     WentBack,
+    /// The topic has got another name, under which the stray becomes a log again.
+    Renamed,
+    /// The topic is missing in etcd although it was not deleted, and another topic has its name.
+    NameTaken,
 }
 
 impl Life {
@@ -239,7 +244,8 @@ impl Life {
             Event::ImageApplied { at, me } => self.ask_whether_moved(at, me),
             Event::EtcdAnswered { at, epoch, is_current } => self.delete_if_confirmed(at, epoch, is_current),
             Event::TopicDeleted { revision, can_be_undone } => self.end_with_topic(revision, can_be_undone),
-            Event::TopicRenamed => self.keep_unassigned_as_stray(),
+            Event::TopicRenamed => self.keep_unassigned_as_stray(StrayReason::Renamed),
+            Event::NameTaken => self.keep_unassigned_as_stray(StrayReason::NameTaken),
             Event::EtcdRestored => self.note_restore(),
         }
     }

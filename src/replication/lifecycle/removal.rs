@@ -9,6 +9,9 @@
 //!    a change could otherwise delete a replica that was assigned here again, and may be the only one in
 //!    sync.
 //!
+//! In the second case, a log that has missed an unclean election becomes a stray instead, because the winner
+//! may lack its records (rule F3). Only the files show that, so `log/log_dir/removals.rs` checks it.
+//!
 //! A missing record, an unreadable record or an unknown topic never causes a deletion. After a restore of
 //! etcd, a log that is left over becomes a stray (rule E18).
 //!
@@ -110,14 +113,17 @@ impl Life {
     /// Ends the wait of an unassigned replica for its deletion, because no partition record proves any more
     /// that other brokers have its records (rule E18).
     pub(super) fn note_restore(&mut self) -> Vec<Action> {
-        if mutated(Mutation::E18Deletes) { Vec::new() } else { self.keep_unassigned_as_stray() }
+        if mutated(Mutation::E18Deletes) {
+            return Vec::new();
+        }
+        self.keep_unassigned_as_stray(StrayReason::WentBack)
     }
 
     /// Turns the open log of an unassigned replica into a stray. A log that is not open is found on the disk
     /// again, and is judged again then.
-    pub(super) fn keep_unassigned_as_stray(&mut self) -> Vec<Action> {
+    pub(super) fn keep_unassigned_as_stray(&mut self, reason: StrayReason) -> Vec<Action> {
         match self.place {
-            Place::Unassigned { used: Some(_), .. } => return self.keep_as_stray(StrayReason::WentBack),
+            Place::Unassigned { used: Some(_), .. } => return self.keep_as_stray(reason),
             Place::Unassigned { used: None, .. } => self.place = Place::Unopened { is_hidden: false },
             _ => {}
         }

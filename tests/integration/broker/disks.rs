@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::sync::Arc;
 
-use harness::client::{batch, connect, fetch, produce, produce_values, values_of};
+use harness::client::{batch, connect, fetch, named, produce, produce_values, values_of};
 use harness::eventually;
 use ketcd::client::BrokerConn;
+use ketcd::client::messages::DeleteTopicsRequest;
 use ketcd::config::TopicConfig;
 use ketcd::log::LogDirs;
 
@@ -51,6 +52,29 @@ async fn broker_with_failed_disk_loses_leadership_and_leaves_isr() {
     eventually("the registration lists no working directory", async || {
         let image = trio.brokers[0].as_ref().unwrap().node().broker().image();
         image.brokers.values().any(|live| live.id.get() == 1 && !live.accepts_leadership()).then_some(())
+    })
+    .await;
+    trio.stop().await;
+}
+
+#[tokio::test]
+async fn broker_whose_failed_disk_keeps_a_deleted_log_reports_its_logs_after_a_restore() {
+    let trio = ThreeBrokers::start().await;
+    let mut peer = trio.peer(0).await;
+    let (name, _) = create(&mut peer, &[&[1, 0, 2]]).await;
+    in_sync(&mut peer, &name, 3).await;
+    log_dirs(&trio, 1).faults(0).unwrap().set_fail_syncs(true);
+    without_broker_1(&mut peer, &name).await;
+
+    let broker = trio.brokers[1].as_ref().unwrap().node().broker();
+    let request = DeleteTopicsRequest::default().with_topic_names(vec![named(&name)]);
+    peer.call_at(&request, 5).await.unwrap();
+    eventually("the replica is closed", async || broker.cx.partitions.all().is_empty()).await;
+
+    let before = broker.image().position().restore();
+    broker.cx.metadata.accept_restored().await.unwrap();
+    eventually("the broker reports after the restore", async || {
+        broker.restore.report_logs().is_some_and(|report| report.restore != before && !report.is_complete)
     })
     .await;
     trio.stop().await;

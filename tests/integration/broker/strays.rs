@@ -80,6 +80,33 @@ async fn topic_adopts_stray_log_by_topic_id() {
     }
 }
 
+/// The keys of a topic are removed from etcd while its log is open, and a new topic gets its name.
+#[tokio::test]
+async fn open_log_that_has_lost_its_name_can_be_adopted_without_a_restart() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &[]).await;
+    let mut peer = connect(&broker.address).await;
+    let old = topic(&mut peer, "vanished").await;
+    produce_values(&mut peer, &old.name, 0, &["old"]).await;
+
+    let id = TopicId::new(old.id).unwrap().to_string();
+    let mut etcd = etcd_client::Client::connect([broker.etcd()], None).await.unwrap();
+    let keys = [format!("/ketcd/dev/topics/id/{id}"), format!("/ketcd/dev/topics/name/{}", old.name)];
+    let deletions = keys.map(|key| etcd_client::TxnOp::delete(key, None));
+    etcd.txn(etcd_client::Txn::new().and_then(deletions)).await.unwrap();
+    let strays = || broker.node().broker().strays.strays();
+    eventually("the log is a stray", async || strays().len() == 1).await;
+    assert_eq!(create_topic(&mut peer, &old.name, 1, &[]).await.error_code, 0);
+    assert_eq!(produce_values(&mut peer, &old.name, 0, &["new"]).await, 0);
+
+    let adopted = create_topic(&mut peer, "returned", -1, &[(TOPIC_ID_CONFIG, &id)]).await;
+    assert_eq!(adopted.error_code, 0, "{adopted:?}");
+    assert_eq!(produce_values(&mut peer, "returned", 0, &["later"]).await, 1);
+    assert_eq!(values_of(fetch(&mut peer, "returned", 0, 0).await.records.as_ref()), ["old", "later"]);
+    assert_eq!(values_of(fetch(&mut peer, &old.name, 0, 0).await.records.as_ref()), ["new"]);
+    broker.stop().await;
+}
+
 #[tokio::test]
 async fn stray_logs_are_deleted_by_topic_id() {
     for name_is_used_again in [false, true] {

@@ -124,12 +124,14 @@ fn log_on_the_disk_stays_unless_a_current_record_has_moved_it() {
 }
 
 #[test]
-fn restore_and_renaming_turn_an_unassigned_replica_into_a_stray() {
+fn restore_and_loss_of_the_name_turn_an_unassigned_replica_into_a_stray() {
     guarded(&[Mutation::E18Deletes], || {
-        for event in [|| Event::EtcdRestored, || Event::TopicRenamed] {
+        let events = [|| Event::EtcdRestored, || Event::TopicRenamed, || Event::NameTaken];
+        let reasons = [StrayReason::WentBack, StrayReason::Renamed, StrayReason::NameTaken];
+        for (event, reason) in events.into_iter().zip(reasons) {
             let (world, mut life) = moved_away();
             apply(&mut life, &world);
-            assert_eq!(life.step(event(), NOW), [WENT_BACK]);
+            assert_eq!(life.step(event(), NOW), [Action::KeepAsStray(reason)]);
             assert_eq!(confirm(&mut life, &world, world.state().partition_epoch, true), []);
             assert_eq!(Life::hosted().step(event(), NOW), []);
         }
