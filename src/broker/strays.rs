@@ -1,4 +1,5 @@
-//! Stray logs: logs whose topic is not in etcd. An operator can adopt or delete them.
+//! Finds the strays that an operator can adopt or delete: the logs that no replica uses, and whose topic id
+//! is not in use.
 //!
 //! Every broker lists its stray logs in the read-only entry [`STRAYS`] of its configuration. A topic can
 //! adopt the logs of a topic id ([`super::admin::adoption`]); a deletion of that topic id deletes them.

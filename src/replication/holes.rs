@@ -1,15 +1,19 @@
-//! Decides what a leader does about holes in its log, given the holes of the other replicas (rule S9). A
-//! *hole* is a range of offsets whose records are missing or damaged. This module does no I/O.
+//! Compares the holes of a partition's replicas: which replica should lead, and whether any replica has the
+//! records of a hole (rule S9). A *hole* is a range of offsets whose records are missing or damaged. This
+//! module does no I/O.
 //!
 //! Only a follower can fetch records again, and only from a leader that has no later hole. So the replica
 //! with the earliest holes should lead. For example, if broker 1 lacks offset 40 and broker 2 lacks offset 5,
 //! broker 2 leads first, and broker 1 fetches from offset 40 on. This order of the replicas is total, so the
 //! leadership does not go back and forth.
+//!
+//! A follower cuts a segment before its first hole. So if broker 2 also lacks offset 60 in the segment of
+//! offset 5, neither replica can be repaired from the other. Both then keep their files.
 
 use std::cmp::Reverse;
 use std::ops::Range;
 
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{BrokerId, Offset};
 use ketcd_client::reports::ReplicaHoles;
 use ketcd_log::{Hole, HoleKind};
 
@@ -48,6 +52,12 @@ pub fn first_with_file(own: &ReplicaHoles, others: &Others) -> Option<i64> {
         let offsets = &report.as_ref()?.with_files;
         Some(if offsets.is_empty() { first } else { first.min(offsets.start) })
     })
+}
+
+/// Returns whether the bucket has all records of `hole`, given the end of the records that were `copied`
+/// there. Such a hole is never given up, because the empty batches that fill it would hide those records.
+pub fn is_in_bucket(hole: &Hole, copied: Option<Offset>) -> bool {
+    copied.is_some_and(|copied| hole.offsets.end <= copied.get())
 }
 
 /// Why the records of a hole must not be given up.

@@ -61,15 +61,13 @@ impl Committed {
 }
 
 impl Replicas {
-    /// Notes the replicas whose logs must be compared with the committed offsets before they lead. The
-    /// coordinators would need the internal topics for that, so these are left out.
+    /// Notes the replicas whose logs must be compared with the committed offsets before they lead.
     pub(super) fn note_logs_that_may_be_short(&self, image: &ClusterImage) {
         let me = self.cx.replica_entry();
         let may_have_lost_data = self.cx.log_dirs.data_may_be_lost();
         for (topic, index, state) in image.partitions() {
-            if lifecycle::may_be_short_at_start(image, topic, state, me, may_have_lost_data)
-                && !is_internal(topic.name.as_str())
-            {
+            let is_internal = is_internal(topic.name.as_str());
+            if lifecycle::may_be_short_at_start(image, topic, state, me, may_have_lost_data, is_internal) {
                 self.losses.note_may_be_short((topic.id, index));
             }
         }

@@ -23,7 +23,7 @@ use ketcd_client::messages::fetch_request::{FetchPartition, FetchTopic, ReplicaS
 use ketcd_client::messages::list_offsets_request::{ListOffsetsPartition, ListOffsetsTopic};
 use ketcd_client::messages::{self, FetchRequest, ListOffsetsRequest, TopicName};
 use ketcd_metadata::image::{ClusterImage, PartitionImage};
-use ketcd_replication::lifecycle::full::{self, Emptying, FullLog};
+use ketcd_replication::lifecycle::full::{self, Emptying, Freeing, FullLog};
 use ketcd_replication::{OfflineReason, Partition};
 use tokio_util::sync::CancellationToken;
 
@@ -43,8 +43,7 @@ const BEYOND_END: i64 = i64::MAX;
 struct FullFollower {
     partition: Arc<Partition>,
     state: Arc<PartitionImage>,
-    /// Whether the replica could be elected: it is in the ISR or the ELR, or its topic allows unclean
-    /// elections.
+    /// Whether the replica could be elected ([`full::could_lead`]).
     could_lead: bool,
 }
 
@@ -74,8 +73,7 @@ fn full_followers(replicas: &Replicas, image: &ClusterImage) -> BTreeMap<BrokerI
         let Some(topic) = image.topic_by_id(partition.topic_id()) else { continue };
         let Some(state) = topic.partition(partition.name().partition).cloned() else { continue };
         let Some(leader) = state.leader.filter(|leader| leader.id != me) else { continue };
-        let could_lead = state.isr.iter().chain(&state.elr).any(|entry| entry.id == me)
-            || replicas.cx.election_rules(image, topic).unclean;
+        let could_lead = full::could_lead(&state, me, replicas.cx.election_rules(image, topic));
         by_leader.entry(leader.id).or_default().push(FullFollower { partition, state, could_lead });
     }
     by_leader
@@ -104,16 +102,12 @@ async fn free(replicas: &Replicas, leader: BrokerId, follower: &FullFollower, st
     let log_end = partition.log().log_end_offset();
     let log_start = partition.log().log_start_offset();
 
-    let freed = if log_start < start.min(log_end) {
-        partition.trim_while_offline(state.leader_epoch, start).await
-    } else if Offset::ZERO < start
-        && log_start == start
-        && start < log_end
-        && may_be_emptied(replicas, leader, follower).await
-    {
-        partition.empty_while_offline(state.leader_epoch, start, log_end).await
-    } else {
-        Ok(())
+    let freed = match full::next_step(&(log_start..log_end), start) {
+        Freeing::Trim => partition.trim_while_offline(state.leader_epoch, start).await,
+        Freeing::ConsiderEmptying if may_be_emptied(replicas, leader, follower).await => {
+            partition.empty_while_offline(state.leader_epoch, start, log_end).await
+        }
+        Freeing::ConsiderEmptying | Freeing::Nothing => Ok(()),
     };
     if let Err(error) = freed {
         debug!(

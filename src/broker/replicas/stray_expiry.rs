@@ -1,8 +1,8 @@
 //! Deletes expired strays. A *stray* is a log on the disk that no partition uses.
 //!
 //! A replica sets records aside as a stray, instead of deleting them, if they may have been acknowledged and
-//! the leader may lack them (rule F3). Such a stray expires when the `retention.ms` of its topic has passed
-//! since it was set aside. Other strays never expire.
+//! the leader may lack them (rule F3). Only such a stray has a note of its topic and its time, and only a
+//! stray with that note expires ([`strays::expiry`]). A whole log that was renamed has none.
 
 use std::sync::Arc;
 

@@ -166,12 +166,13 @@ pub struct ReplicaHoles {
     pub with_files: Range<i64>,
     /// The offsets that it is known not to serve, in order.
     pub holes: Vec<Range<i64>>,
-    /// It has read all offsets of the question, and it is the asker's turn to cut its log.
+    /// Whether the replica has read all offsets of the question, and also agrees that the asker cuts its log
+    /// now.
     pub is_checked: bool,
 }
 
 impl ReplicaHoles {
-    /// A hole without offsets stops readers too.
+    /// Returns whether a hole touches `offsets`. A hole without offsets counts, because it stops readers too.
     pub fn has_hole_in(&self, offsets: &Range<i64>) -> bool {
         self.holes
             .iter()

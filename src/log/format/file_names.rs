@@ -11,7 +11,7 @@ pub const CLEANED_SUFFIX: &str = ".cleaned";
 pub const SWAP_SUFFIX: &str = ".swap";
 /// Suffix of partition directories that are to be deleted.
 pub const DELETE_DIRECTORY_SUFFIX: &str = "-delete";
-/// Suffix of partition directories whose topic id is not in etcd, and whose name another topic uses.
+/// Suffix of the directories of strays that were renamed, so that another log can have their name.
 pub const STRAY_DIRECTORY_SUFFIX: &str = "-stray";
 /// Suffix of directories to which a log is being copied (`UnifiedLog.FutureDirSuffix`).
 pub const FUTURE_DIRECTORY_SUFFIX: &str = "-future";

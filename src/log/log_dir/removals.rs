@@ -35,7 +35,7 @@ pub(crate) struct Deletion {
     pub reason: RemovalReason,
     pub offsets: Range<i64>,
     pub delay_ms: Millis,
-    /// An election whose winner may lack records, and with whose log this one may not have been compared.
+    /// The unclean election since which this log may not have been compared with a leader's log.
     pub missed_election: Option<LeaderEpoch>,
     pub topic: Option<TopicId>,
 }
@@ -130,8 +130,8 @@ impl LogDir {
         self.delete_directory(permit, &partition.to_string(), aside, delay_ms)
     }
 
-    /// A log that ends before an election which it has missed may have the only copy of acknowledged records
-    /// (rule F3).
+    /// Deletes a log, or keeps it as a stray if it ends before an unclean election that it has missed. Such a
+    /// log may have the only copy of acknowledged records (rule F3).
     fn delete_or_set_aside(&self, partition: &TopicPartition, deletion: Deletion) -> io::Result<()> {
         let Deletion { reason, offsets, delay_ms, missed_election, topic } = deletion;
         let directory = partition.to_string();

@@ -101,7 +101,7 @@ impl LogDirs {
         })
     }
 
-    /// Closes and syncs a partition's log, and sets it aside as a stray for the reason `why`. A new log can
+    /// Closes and syncs a partition's log, and renames it to a stray for the reason `why`. A new log can
     /// be opened under the same name immediately. Completes when the change is on the disk.
     pub fn keep_log(&self, log: &Arc<Log>, why: &'static str) -> MaybeFuture<Result<(), Unusable>> {
         // The log's queue runs this first. If it fails, a later use recovers the log.
@@ -111,7 +111,7 @@ impl LogDirs {
         })
     }
 
-    /// Sets aside a log that was found on the disk and never opened, as a stray for the reason `why`.
+    /// Renames a log that was found on the disk and never opened to a stray, for the reason `why`.
     pub fn keep_unopened(
         &self,
         partition: &TopicPartition,

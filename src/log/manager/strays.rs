@@ -1,5 +1,5 @@
-//! Strays: logs whose topic id is not in etcd. An operator decides about them. Only those with a
-//! [`SetAsideNote`] expire.
+//! Lists, renames and deletes *strays*, the logs that stay on the disk although no replica of this broker
+//! uses them. `ketcd_replication::lifecycle::strays` says when a stray is deleted.
 //!
 //! A stray stays in its directory while the partition's name is free. When another topic gets the name, the
 //! directory is renamed to `<topic>-<partition>.<unique>-stray`, as in Apache Kafka. When the topic id is in
@@ -28,7 +28,7 @@ use crate::log_dir::{LogDir, gate};
 use crate::partition_log::Log;
 use crate::removal_reason::RemovalReason;
 
-/// A log whose topic is not in etcd.
+/// A log that stays on the disk although no replica of this broker uses it.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Stray {
     /// Its partition; `None` if the directory's name does not contain it.

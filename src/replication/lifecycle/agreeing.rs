@@ -20,13 +20,13 @@ const LEAVES_WITHIN: Duration = Duration::from_secs(5);
 pub struct Agreements(BTreeMap<BrokerId, Moment>);
 
 impl Agreements {
-    /// Returns whether the replica `asker` may cut its log now. `is_checked` says whether this broker has
+    /// Returns whether the replica `asker` may cut its log now. `has_read_all` says whether this broker has
     /// read all records that the cut would remove.
     pub fn answer(
         &mut self,
         at: PartitionRef<'_>,
         asker: BrokerId,
-        is_checked: bool,
+        has_read_all: bool,
         min_insync_replicas: usize,
         now: Moment,
     ) -> bool {
@@ -37,7 +37,7 @@ impl Agreements {
             members::is_needed_for_writes(at.image, state, asker, min_insync_replicas)
         });
 
-        let agrees = is_checked && !must_wait && !is_needed;
+        let agrees = has_read_all && !must_wait && !is_needed;
         self.0.extend(agrees.then_some((asker, now)));
         agrees
     }
@@ -69,9 +69,9 @@ mod tests {
     #[test]
     fn leader_agrees_only_after_its_check_and_if_writes_can_go_on() {
         let world = World::new(&[1, 2, 3]);
-        for (is_checked, min_isr, agrees) in [(true, 2, true), (false, 2, false), (true, 3, false)] {
+        for (has_read_all, min_isr, agrees) in [(true, 2, true), (false, 2, false), (true, 3, false)] {
             let at = world.image.at(topic(), 0);
-            assert_eq!(Agreements::default().answer(at, id(2), is_checked, min_isr, Moment::BOOT), agrees);
+            assert_eq!(Agreements::default().answer(at, id(2), has_read_all, min_isr, Moment::BOOT), agrees);
         }
     }
 

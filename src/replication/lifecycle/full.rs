@@ -4,8 +4,40 @@
 //! same segment as deleted ones, that frees no space. It may then give up the remaining records too, provided
 //! that the partition can do without this copy.
 
-use ketcd_base::types::BrokerId;
+use std::ops::Range;
+
+use ketcd_base::types::{BrokerId, Offset};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaEntry};
+
+use crate::election::ElectionRules;
+
+/// How a full follower may free space next.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Freeing {
+    /// The follower deletes the records that its leader has deleted.
+    Trim,
+    /// The follower has deleted those records, and [`decide`] says whether it gives up the others too.
+    ConsiderEmptying,
+    Nothing,
+}
+
+/// Returns the next step for a full follower with the offsets `log`, whose leader's local log begins at
+/// `leader_start`.
+pub fn next_step(log: &Range<Offset>, leader_start: Offset) -> Freeing {
+    if log.start < leader_start.min(log.end) {
+        Freeing::Trim
+    } else if Offset::ZERO < leader_start && log.start == leader_start && leader_start < log.end {
+        Freeing::ConsiderEmptying
+    } else {
+        Freeing::Nothing
+    }
+}
+
+/// Returns whether the replica `me` could be elected, so that a trim must wait for it: it is in the ISR or
+/// the ELR, or its topic allows unclean elections.
+pub fn could_lead(state: &PartitionImage, me: BrokerId, rules: ElectionRules) -> bool {
+    rules.unclean || state.isr.iter().chain(&state.elr).any(|entry| entry.id == me)
+}
 
 /// What a follower knows of its log, which begins where the leader's log does.
 #[derive(Debug, Clone, Copy)]
@@ -58,6 +90,22 @@ fn last_follower(image: &ClusterImage, state: &PartitionImage) -> Option<BrokerI
 mod tests {
     use super::*;
     use crate::testing::{World, id};
+
+    #[test]
+    fn follower_considers_emptying_only_after_it_has_followed_a_trim_of_its_leader() {
+        let at = |offset| Offset::new(offset).unwrap();
+        for (start, end, leader_start, step) in [
+            (0, 10, 0, Freeing::Nothing),
+            (0, 10, 5, Freeing::Trim),
+            (0, 10, 20, Freeing::Trim),
+            (5, 10, 5, Freeing::ConsiderEmptying),
+            (7, 10, 5, Freeing::Nothing),
+            (10, 10, 10, Freeing::Nothing),
+            (10, 10, 20, Freeing::Nothing),
+        ] {
+            assert_eq!(next_step(&(at(start)..at(end)), at(leader_start)), step, "{start} {leader_start}");
+        }
+    }
 
     #[test]
     fn follower_empties_its_log_only_if_the_partition_can_do_without_it() {

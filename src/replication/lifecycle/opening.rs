@@ -85,7 +85,7 @@ impl Life {
         let is_from_backup = image.is_from_backup(topic, state);
         // A restore from the bucket begins on empty disks.
         let starts_on_empty_disk = is_from_backup && image.is_restored_from_bucket();
-        // An undelete gives groups their offsets back, but takes whatever log is left.
+        // After an undelete, groups have their committed offsets again, but the only log may end before them.
         let adopts_only_copy = state.is_newly_adopted()
             && state.has_one_copy()
             && !was_here
@@ -118,20 +118,23 @@ impl Life {
 }
 
 /// Returns whether the broker `me`, which has just registered, has the only replica of a partition, and that
-/// log may be shorter than its consumers know it. No other replica could show that.
+/// log may end before offsets that its consumers have committed. No other replica could show that.
 ///
 /// That is so if the broker's disks may have lost data, for example because a volume was restored from a
 /// snapshot. It is also so if an adoption has given the partition to this broker without a log. A killed
 /// process loses no data, so its logs are not compared with committed offsets, which clients may set at will.
+/// Neither is the log of an internal topic, which the coordinators need in order to answer.
 pub fn may_be_short_at_start(
     image: &ClusterImage,
     topic: &TopicImage,
     state: &PartitionImage,
     me: ReplicaEntry,
     disks_may_have_lost_data: bool,
+    is_internal: bool,
 ) -> bool {
     let has_reported_loss = || image.intact.get(&me.id).is_some_and(|since| *since >= me.epoch);
     (disks_may_have_lost_data || state.was_adopted_without_logs() || has_reported_loss())
+        && !is_internal
         && state.has_one_copy()
         && state.original_replicas() == [me.id]
         && topic.mod_revision < me.epoch.get()

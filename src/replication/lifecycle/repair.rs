@@ -46,8 +46,8 @@ pub enum Job {
     /// Open the log without its missing end, and let it skip to an offset if there is one. It ends with
     /// [`Outcome::Repaired`].
     GiveUpEnd { skip_to: Option<Offset> },
-    /// Find out what a failed cut has left: the log has been opened again, and has either stayed closed or
-    /// forgotten its hole at `hole`. It ends with [`Outcome::StaysClosed`] in the first case.
+    /// Check the log after the replica has rejoined without a repair. If a cut has failed, the log may have
+    /// forgotten its hole at `hole`, or it may have stayed closed, which gives [`Outcome::StaysClosed`].
     Recheck { hole: Option<Offset> },
     /// Ask the other replicas for their holes. It ends with [`Outcome::Compared`].
     CompareHoles,
@@ -86,8 +86,8 @@ pub enum Outcome {
 pub(super) struct Repair {
     activity: Activity,
     agreement: Option<Agreement>,
-    /// Whether the replica was unassigned since the agreement. That agreement then allows no cut, but may
-    /// still be all that remembers the fault.
+    /// Whether the replica was unassigned since the agreement. Such an agreement allows no cut. It is kept
+    /// because the log forgets its holes after a failed cut.
     is_agreement_void: bool,
     /// The segment before this offset has been checked for holes. A repair may wait for days, and must not
     /// read that segment again each second.

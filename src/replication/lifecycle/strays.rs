@@ -2,9 +2,10 @@
 //!
 //! Apart from an operator's request, a stray is deleted in only three cases:
 //!
-//! 1. The deletion of its topic is final.
+//! 1. The topic whose id it has is deleted, and cannot be undeleted.
 //! 2. It has records that a replica has set aside (rule F3), and the retention of their topic has passed.
-//! 3. It is left over from a restore of etcd, and has never had a record.
+//!    Such records have an id of their own, so they outlive their topic, and then stay for an operator.
+//! 3. Its topic is in use, no replica will open it, and it has never had a record.
 
 use ketcd_base::types::{BrokerId, Millis};
 use ketcd_config::TopicConfig;
@@ -25,7 +26,7 @@ pub fn expiry(config: &TopicConfig, age_ms: Millis) -> Option<RemovalReason> {
         .then_some(RemovalReason::StrayExpired { age_ms, retention_ms })
 }
 
-/// What happens to a stray whose topic is in use again after a restore of etcd.
+/// What happens to a stray whose topic is in use, for example after a restore of etcd or an undelete.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum LeftOver {
     /// The stray stays as it is, because it may become a replica's log or win an election.

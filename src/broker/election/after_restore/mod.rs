@@ -67,7 +67,7 @@ pub struct AfterRestore {
     cx: Arc<BrokerContext>,
     pub(crate) peers: Arc<Peers>,
     restored_topics: Mutex<SelectedTopics>,
-    /// The last restore after which the logs that are not assigned here were set aside.
+    /// The last restore after which the logs that are not assigned here were renamed to strays.
     pub(crate) renamed_after: Mutex<Option<RestoreId>>,
 }
 
@@ -241,7 +241,7 @@ impl AfterRestore {
         }
     }
 
-    /// The logs that were set aside, with their partitions. Waits for the disks.
+    /// Returns the logs that were renamed to strays, with their partitions. Waits for the disks.
     fn renamed_strays(&self) -> Vec<(PartitionId, Stray)> {
         let strays = self.cx.log_dirs.strays(&[], |_, _| true).into_iter();
         strays.filter_map(|stray| Some(((stray.topic_id?, stray.index?), stray))).collect()

@@ -109,8 +109,7 @@ impl Replicas {
         Ok(!patches.is_empty())
     }
 
-    /// Returns the holes of a leader that an operator may give up. Holes whose records the bucket has are
-    /// left out, because the empty batches that fill a hole would hide those records.
+    /// Returns the holes of a leader that an operator may give up.
     pub(super) fn holes_to_give_up(&self, partition: &Partition) -> Vec<Hole> {
         let image = self.cx.image();
         let state = image.partition(partition.topic_id(), partition.name().partition);
@@ -119,8 +118,6 @@ impl Replicas {
             .zip(state)
             .map(|(tier, state)| state.tier_offsets_in(tier.generation()).copied_end);
 
-        let mut holes = partition.log().holes();
-        holes.retain(|hole| copied.is_none_or(|copied| hole.offsets.end > copied.get()));
-        holes
+        partition.log().holes().into_iter().filter(|hole| !holes::is_in_bucket(hole, copied)).collect()
     }
 }

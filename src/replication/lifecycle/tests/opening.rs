@@ -140,10 +140,9 @@ fn only_replica_may_be_short_if_data_may_be_lost_or_it_was_adopted_without_logs(
         let mut world = World::with(replicas, edit);
         let me = world.restarts(ME, is_intact);
         let (topic, state) = world.image.at(topic(), 0).found().unwrap();
-        assert_eq!(
-            may_be_short_at_start(&world.image, topic, state, me, may_have_lost_data),
-            may_be_short,
-            "{row}"
-        );
+        let decide = |is_internal| {
+            may_be_short_at_start(&world.image, topic, state, me, may_have_lost_data, is_internal)
+        };
+        assert_eq!([false, true].map(decide), [may_be_short, false], "{row}");
     }
 }
