@@ -32,7 +32,7 @@ async fn abort(peer: &mut BrokerConn, topic: &Topic, producer: i64) -> ErrorCode
 #[tokio::test]
 async fn producer_is_refused_with_the_remedy_until_the_promotion() {
     let mut peer = peer().await;
-    let topic = mirror(&mut peer, &[]).await;
+    let topic = mirror(&mut peer, &[("retention.ms", "-1")]).await;
     copy(&mut peer, &topic, &[record(0, "copied")], 0).await;
 
     let refused = produce(&mut peer, &topic.name, 0, batch(&["early"])).await;
