@@ -60,7 +60,7 @@ row() {
     awk -v title="$1" -v requests="$2" '
         sub(/^cfn=/, "") { called = $0 }
         sub(/^calls=/, "") {
-            if (called ~ /^mi_(m|z|re)alloc_aligned$/) allocations += $1
+            if (called ~ /::__rust_(alloc|alloc_zeroed|realloc)$/) allocations += $1
             if (called ~ /^clock_gettime@|::clock_gettime_via_syscall$/) clock_readings += $1
         }
         $1 == "totals:" { instructions += $2; system_calls += $3 }
