@@ -158,8 +158,8 @@ impl Lives {
         self.tell(replica, Event::Unassigned { used: partition.partition_epoch() });
     }
 
-    /// Finds the logs that `image` no longer needs: those of the `changed` topics that it marks as deleted,
-    /// and the unopened logs of replicas that have moved away. `before` is the previously applied image.
+    /// Finds the logs of the `changed` topics that `image` marks as deleted, and the unopened logs of
+    /// replicas that have moved away. `before` is the previously applied image.
     pub fn find_unneeded_logs(
         &mut self,
         image: &Arc<ClusterImage>,

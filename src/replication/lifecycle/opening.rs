@@ -123,7 +123,7 @@ impl Life {
 /// That is so if the broker's disks may have lost data, for example because a volume was restored from a
 /// snapshot. It is also so if an adoption has given the partition to this broker without a log. A killed
 /// process loses no data, so its logs are not compared with committed offsets, which clients may set at will.
-/// Neither is the log of an internal topic, which the coordinators need in order to answer.
+/// The log of an internal topic is never compared, because the coordinators need it in order to answer.
 pub fn may_be_short_at_start(
     image: &ClusterImage,
     topic: &TopicImage,
