@@ -214,21 +214,20 @@ impl FetchWaiters {
     /// other fetches.
     #[inline]
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
-        let new = || Registration::Fetch(Arc::downgrade(watch), partition.clone());
-        self.register(Arc::as_ptr(watch).addr(), new);
+        self.register(
+            Arc::as_ptr(watch).addr(),
+            Registration::Fetch(Arc::downgrade(watch), partition.clone()),
+        );
     }
 
     /// Registers `group` with this partition until `group` is dropped.
     pub fn add_group(&self, group: &Arc<impl GroupWaiter + 'static>) {
-        let new = || {
-            let weak = Arc::downgrade(group);
-            Registration::Group(weak)
-        };
-        self.register(Arc::as_ptr(group).addr(), new);
+        let weak = Arc::downgrade(group);
+        self.register(Arc::as_ptr(group).addr(), Registration::Group(weak));
     }
 
     #[inline]
-    fn register(&self, address: usize, new: impl FnOnce() -> Registration) {
+    fn register(&self, address: usize, registration: Registration) {
         let mut watches = self.0.lock();
         if watches.len() == watches.capacity() {
             watches.retain(|_, other| other.is_in_use());
@@ -238,7 +237,7 @@ impl FetchWaiters {
             watches.reserve(count);
         }
 
-        watches.entry(address).or_insert_with(new);
+        watches.insert(address, registration);
     }
 
     /// Lists this partition as changed in each waiter for whose kind `concerns` returns true, and then calls

@@ -223,9 +223,10 @@ impl<T: Wire> Wire for Option<Vec<T>> {
         Ok(Some(elements))
     }
 
+    #[inline]
     fn write(&self, writer: &mut Writer) {
         match self {
-            Some(elements) => write_array(elements, writer),
+            Some(elements) => elements.write(writer),
             None => writer.length(None),
         }
     }
