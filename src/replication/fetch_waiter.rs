@@ -214,20 +214,21 @@ impl FetchWaiters {
     /// other fetches.
     #[inline]
     pub fn add(&self, watch: &Arc<FetchWaiter>, partition: &PartitionKey) {
-        self.register(
-            Arc::as_ptr(watch).addr(),
-            Registration::Fetch(Arc::downgrade(watch), partition.clone()),
-        );
+        let new = || Registration::Fetch(Arc::downgrade(watch), partition.clone());
+        self.register(Arc::as_ptr(watch).addr(), new);
     }
 
     /// Registers `group` with this partition until `group` is dropped.
     pub fn add_group(&self, group: &Arc<impl GroupWaiter + 'static>) {
-        let weak = Arc::downgrade(group);
-        self.register(Arc::as_ptr(group).addr(), Registration::Group(weak));
+        let new = || {
+            let weak = Arc::downgrade(group);
+            Registration::Group(weak)
+        };
+        self.register(Arc::as_ptr(group).addr(), new);
     }
 
     #[inline]
-    fn register(&self, address: usize, registration: Registration) {
+    fn register(&self, address: usize, new: impl FnOnce() -> Registration) {
         let mut watches = self.0.lock();
         if watches.len() == watches.capacity() {
             watches.retain(|_, other| other.is_in_use());
@@ -237,7 +238,7 @@ impl FetchWaiters {
             watches.reserve(count);
         }
 
-        watches.insert(address, registration);
+        watches.entry(address).or_insert_with(new);
     }
 
     /// Lists this partition as changed in each waiter for whose kind `concerns` returns true, and then calls
