@@ -49,6 +49,12 @@ fn path_of(file: c_int) -> String {
     format!("/proc/self/fd/{file}")
 }
 
+/// Returns the machine whose disk has the file. An operator's command runs on another machine.
+fn owner_of(file: c_int) -> Option<usize> {
+    let path = std::fs::read_link(path_of(file)).ok()?;
+    path.to_str()?.strip_prefix(world::DISKS)?.split('/').next()?.parse().ok()
+}
+
 /// Whether the calling thread belongs to a server. The driver reaches all files at once.
 fn is_server() -> bool {
     IS_SIMULATED.get() && world::with(|world| world.running_machine() != CLIENTS)
@@ -134,12 +140,13 @@ unsafe extern "C" fn open64(path: *const c_char, flags: c_int, mode: c_uint) -> 
 
 #[unsafe(no_mangle)]
 extern "C" fn fsync(file: c_int) -> c_int {
-    let place = Place::of_descriptor(file);
-    if !operate(|| place, SECOND / 200) {
+    if !operate(|| Place::of_descriptor(file), SECOND / 200) {
         return fail(libc::EIO);
     }
-    let (machine, saves) = world::with(|world| (world.running_machine(), world.saves_synced));
-    if saves && place == Place::Disk && machine != world::ETCD {
+    if world::with(|world| world.saves_synced)
+        && let Some(machine) = owner_of(file)
+        && machine != world::ETCD
+    {
         unsimulated(|| world::synced::save(machine, Path::new(&path_of(file)))).expect("a copy of the file");
     }
     0
