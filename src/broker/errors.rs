@@ -107,7 +107,9 @@ pub fn of_append(error: &AppendError) -> ErrorCode {
         AppendError::CoordinatorFenced { .. } => ErrorCode::TransactionCoordinatorFenced,
         AppendError::StaleLeaderEpoch { .. } => ErrorCode::NotLeaderOrFollower,
         AppendError::NotContiguous { .. } => ErrorCode::CorruptMessage,
-        AppendError::ReadOnlyMirror { .. } | AppendError::NotMirror { .. } => ErrorCode::PolicyViolation,
+        AppendError::ReadOnlyMirror { .. } | AppendError::NotMirror { .. } | AppendError::OverLimit => {
+            ErrorCode::PolicyViolation
+        }
         AppendError::NotAtMirrorEnd { .. } => ErrorCode::OffsetOutOfRange,
         AppendError::Unusable(_) => ErrorCode::KafkaStorageError,
     }
@@ -138,7 +140,7 @@ pub const fn of_metadata(error: &MetadataError) -> ErrorCode {
         MetadataError::AlreadyExists { .. } => ErrorCode::TopicAlreadyExists,
         MetadataError::NotFound { .. } => ErrorCode::UnknownTopicOrPartition,
         MetadataError::Invalid { .. } => ErrorCode::InvalidRequest,
-        MetadataError::TooLarge { .. } => ErrorCode::PolicyViolation,
+        MetadataError::TooLarge { .. } | MetadataError::OverLimit { .. } => ErrorCode::PolicyViolation,
         MetadataError::Unreadable { .. }
         | MetadataError::DuplicateNodeId { .. }
         | MetadataError::ClusterIdMismatch { .. }

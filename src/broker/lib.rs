@@ -15,6 +15,7 @@
 //! | [`requests`] | [`RequestMemory`] | the memory, concurrency and deadline of large requests |
 //! | `peers` | `Peers` | requests to other brokers |
 //! | [`links`], [`relay`] | | broken links between brokers, and ways around them |
+//! | [`clients`] | [`Clients`] | who uses this broker, and how much |
 //! | [`auth`] | [`Auth`] | permissions and quotas |
 //! | [`fetch`], [`replica_fetcher`] | [`Fetches`], `Fetchers` | the leader's and the follower's side of Fetch |
 //! | [`strays`] | [`StrayLogs`] | logs whose topic is not in etcd |
@@ -56,7 +57,8 @@
 //! | [`metadata`] | back up the metadata; store the broker's last address |
 //! | [`admin`] | create the initial topics; end the undo period of deleted topics |
 //! | [`fetch`] | expire fetch sessions |
-//! | [`reports`] | sample the traffic |
+//! | [`reports`], [`clients`] | sample the traffic |
+//! | [`admin::limits`] | measure the bytes of prefixes that have a limit |
 //! | `ketcd_node` | follow certificates, OAuth keys, passwords, addresses and `resources.path` |
 //! | `ketcd_node` | replace the threads that a disk blocks |
 #![cfg(unix)]
@@ -66,6 +68,7 @@
 
 pub mod admin;
 pub mod auth;
+pub mod clients;
 pub mod context;
 pub mod controller;
 pub mod coordinators;
@@ -102,6 +105,7 @@ use tokio_util::task::TaskTracker;
 
 use self::admin::{Admin, undelete};
 use self::auth::Auth;
+use self::clients::Clients;
 use self::context::BrokerContext;
 use self::controller::balance::{self, Balancer};
 use self::coordinators::{Coordinators, internal_topics};
@@ -124,6 +128,7 @@ pub struct Broker {
     pub cx: Arc<BrokerContext>,
     pub peers: Arc<Peers>,
     pub auth: Arc<Auth>,
+    pub clients: Arc<Clients>,
     pub fetches: Arc<Fetches>,
     pub strays: Arc<StrayLogs>,
     pub tiering: Arc<Tiering>,
@@ -166,6 +171,7 @@ impl Broker {
             );
             Self {
                 auth: Arc::new(Auth::new(cx.clone())),
+                clients: Clients::new(cx.clock.clone()),
                 fetches: Fetches::new(cx.clone()),
                 transactions: Transactions::new(cx.clone(), peers.clone(), coordinators.clone()),
                 reports: Reports::new(
@@ -217,6 +223,8 @@ impl Broker {
         task::spawn_tracked(tasks, damage::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, failed_disks::run(self.replicas.clone(), stop.clone()));
         task::spawn_tracked(tasks, status::run(self.reports.clone(), stop.clone()));
+        task::spawn_tracked(tasks, clients::run(self.clients.clone(), self.cx.clone(), stop.clone()));
+        task::spawn_tracked(tasks, admin::limits::measure_bytes(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, last_address::run(self.cx.clone(), stop.clone()));
         task::spawn_tracked(tasks, fetch::session::cache::run(self.fetches.clone(), stop.clone()));
         task::spawn_tracked(tasks, share::idle::run(self.share_groups.clone(), stop.clone()));

@@ -4,8 +4,8 @@ use clap::Parser;
 
 use super::security::{acl, quota, user};
 use super::{
-    adopt, apply, cluster, config, doctor, export_kraft, group, log, meta, mirror, perf, run, shell, topic,
-    txn, version, why,
+    adopt, apply, clients, cluster, config, doctor, export_kraft, group, history, limit, log, meta, mirror,
+    perf, run, shell, topic, txn, version, why,
 };
 use crate::prelude::*;
 
@@ -17,12 +17,12 @@ Usage: {usage}
   dev      run one broker with an embedded etcd and a web UI, for development
   broker   run a broker of a cluster
 Use a cluster of ketcd or Apache Kafka
-  topic    create, list, describe, alter, delete, reassign, produce, consume
-  group    list, describe, lag, seek, delete
-  txn      transactions: list, describe, abort, hanging
-  user, acl, quota   SCRAM users (authentication), ACLs, client quotas
-  apply, export      topics, users, ACLs and quotas as YAML files
+  topic    create, list, describe, alter, delete, produce, consume, copy
+  group, txn   groups: list, describe, lag, seek; transactions: list, abort
+  user, acl, quota, limit   SCRAM users, ACLs, client quotas, limits of topics
+  apply, export      topics, users, ACLs, quotas and limits as YAML files
   cluster  brokers and health; rebalance, drain, elect, unregister, features
+  clients, history   who uses the cluster, and who has changed it
   perf     measure throughput and latency: produce, consume, e2e
   doctor   find out why a client cannot use its cluster: DNS, TLS, SASL, ACLs
 Inspect and migrate
@@ -82,12 +82,19 @@ commands! {
         /// Manage client quotas: byte rates, request time, connection rates
         #[command(subcommand)]
         Quota(quota::QuotaCommand) => quota::QuotaCommand::run,
-        /// Create and update topics, users, ACLs and quotas from YAML files
+        /// Limit the partitions, replicas, retention and bytes of the topics with a prefix
+        #[command(subcommand)]
+        Limit(limit::LimitCommand) => limit::LimitCommand::run,
+        /// Create and update topics, users, ACLs, quotas and limits from YAML files
         Apply(apply::ApplyArgs) => apply::apply,
-        /// Print the topics, users, ACLs and quotas of a cluster as YAML for ketcd apply
+        /// Print the topics, users, ACLs, quotas and limits of a cluster as YAML for ketcd apply
         Export(apply::ExportArgs) => apply::export,
         /// Show brokers and health; rebalance, drain or remove brokers
         Cluster(cluster::ClusterArgs) => cluster::run,
+        /// List the clients of all brokers, with their traffic and their topics
+        Clients(clients::ClientsArgs) => clients::run,
+        /// Show who has changed topics, settings, ACLs, users and groups
+        History(history::HistoryArgs) => history::run,
         /// Measure the throughput and latency of a broker
         #[command(subcommand)]
         Perf(perf::PerfCommand) => perf::PerfCommand::run,

@@ -1,12 +1,16 @@
 //! `ketcd why`: the state of a partition and why it changed last, from etcd or from a broker.
 
+use std::sync::Arc;
+
+use ketcd_broker::reports::history::{is_about, shown};
 use ketcd_broker::reports::why::report;
 use ketcd_client::reports::PartitionReport;
-use ketcd_operations::why::from_broker;
-use ketcd_operations::why::no_such_partition;
+use ketcd_metadata::keys::TopicValue;
+use ketcd_operations::why::{deleted_topic, deletion_of, from_broker, no_such_partition};
 
 use super::client::bootstrap::{Bootstrap, Source, VARIABLE};
 use super::client::security::ClientSecurityArgs;
+use super::history;
 use super::meta::etcd::EtcdArgs;
 use super::prelude::*;
 
@@ -26,7 +30,7 @@ lost. -o json and -o plain print \"counts\" for intact, \"refuted\" for maybe lo
 With -b, it also shows the last removal of records for each reason and broker, since the start of that \
 broker.")]
 pub struct WhyArgs {
-    /// Partition, as TOPIC-NUMBER
+    /// Partition, as TOPIC-NUMBER; or a deleted topic, to learn who has deleted it
     #[arg(value_name = "TOPIC-PARTITION")]
     partition: String,
     /// Ask these brokers instead of etcd: HOST[:PORT], separated by commas [default: KETCD_BROKERS, unless an
@@ -60,17 +64,25 @@ impl WhyArgs {
 
 /// Runs the command.
 pub async fn run(args: WhyArgs) -> Outcome {
-    let (name, index) = split(&args.partition).ok_or_else(|| {
-        Error::invalid(format!("{:?} is not a partition: name it as TOPIC-NUMBER", args.partition))
-    })?;
+    let partition = split(&args.partition);
+    let (name, index) = partition.unwrap_or((&args.partition, 0));
     let report = match args.brokers()? {
         Some(bootstrap) => {
             let security = args.security.clone();
             let options = ConnectArgs { bootstrap, timeout: args.etcd.timeout, security };
-            from_broker(&mut connect(&options).await?, name, index).await?
+            let mut cluster = connect(&options).await?;
+            if let Err(missing @ Error { kind: ErrorKind::Failed, .. }) = cluster.topic(name).await {
+                // The whole argument may be the name of a topic, such as `orders-2`.
+                let whole = deletion_of(&mut cluster, &args.partition).await;
+                return Err(whole.or(deletion_of(&mut cluster, name).await).unwrap_or(missing));
+            }
+            from_broker(&mut cluster, name, index).await?
         }
         None => from_etcd(&args, name, index).await?,
     };
+    if partition.is_none() {
+        return Err(Error::invalid(format!("{name:?} is not a partition: name it as TOPIC-NUMBER")));
+    }
     args.output.print(&report, |format| match format {
         Format::Plain => replicas_table(&report, format).render(format),
         _ => screen(&report, format),
@@ -84,8 +96,13 @@ async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<Partitio
         args.etcd.check_cluster(&stored).await?;
     }
     let topic = image.topic(name).ok_or_else(|| {
-        Error::failure(format!("topic {name:?} does not exist"))
-            .help("list the topics: ketcd meta get topics/name")
+        let about: Vec<_> = audit.iter().filter(|entry| is_about(entry, name, None)).map(shown).collect();
+        let is_kept = |value: &&Arc<TopicValue>| value.name.as_str() == name;
+        let undos = image.topic_values.values().filter(is_kept).filter_map(|value| value.undo.as_ref());
+        deleted_topic(name, &about, undos.map(|undo| undo.until_ms).max()).unwrap_or_else(|| {
+            Error::failure(format!("topic {name:?} does not exist"))
+                .help("list the topics: ketcd meta get topics/name")
+        })
     })?;
     let state = topic.partitions.get(index).ok_or_else(|| no_such_partition(name, topic.partitions.len()))?;
     Ok(report(&image, topic, index, state, &audit))
@@ -133,8 +150,7 @@ fn screen(report: &PartitionReport, format: Format) -> Screen {
         screen = screen.and("") + removals_table(report).render(format);
     }
     if !report.audit.is_empty() {
-        let table = Table::new(&["TIME", "CHANGED BY", "CHANGE"]).wide(&["BROKER", "REVISION"]);
-        let table = table.rows(&report.audit, |it| json!([it.at, it.who, it.what, it.broker, it.revision]));
+        let table = history::table().rows(&report.audit, history::cells);
         screen = screen.and("") + table.render(format);
     }
     screen
@@ -165,10 +181,7 @@ fn replicas_table(report: &PartitionReport, format: Format) -> Table {
 
 #[cfg(test)]
 mod tests {
-    use std::sync::Arc;
-
     use ketcd_base::types::{BrokerEpoch, BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
-    use ketcd_broker::reports::why::is_about;
     use ketcd_metadata::image::{BrokerImage, ClusterImage, PartitionImage, ReplicaEntry, TopicImage};
     use ketcd_metadata::keys::AuditValue;
     use uuid::Uuid;
@@ -263,7 +276,7 @@ TIME                      CHANGED BY  CHANGE
 
     #[test]
     fn audit_entry_is_shown_if_it_names_topic_or_partition() {
-        let about = |what: &str| is_about(&audit(what), "orders", 3);
+        let about = |what: &str| is_about(&audit(what), "orders", Some(3));
         assert!(about("deleted topic orders"));
         assert!(about("reassigned a-1 to [1], orders-3 to [1, 2]"));
         assert!(about("changed configuration of topic orders: retention.ms"));
@@ -276,6 +289,6 @@ TIME                      CHANGED BY  CHANGE
             !about("created topic orders-3 with 1 partition")
                 && !about("changed configuration of group orders: a")
         );
-        assert!(!is_about(&audit("created topic a with 1 partition"), "with", 0));
+        assert!(!is_about(&audit("created topic a with 1 partition"), "with", Some(0)));
     }
 }

@@ -25,6 +25,7 @@ pub mod describe;
 mod dynamic;
 pub mod initial_topics;
 pub mod key;
+pub mod limits;
 mod listeners;
 mod load;
 mod merge;

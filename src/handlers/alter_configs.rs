@@ -3,8 +3,8 @@
 //! return to their defaults. It is deprecated, but older tools still use it.
 //!
 //! - Operations: 0 set, 1 delete, 2 append, 3 subtract (the last two on lists).
-//! - Resources: 2 topic, 4 broker (empty name: all brokers), 8 this broker's loggers, 32 group; 98, only in
-//!   ketcd: the mark of a mirror ([`ketcd_client::requests::mirrors`]).
+//! - Resources: 2 topic, 4 broker (empty name: all brokers), 8 this broker's loggers, 32 group.
+//! - Only in ketcd: 97 the limits of a prefix, 98 the mark of a mirror ([`ketcd_client::requests::mirrors`]).
 
 use kafka_protocol::messages::{
     AlterConfigsRequest, AlterConfigsResponse, IncrementalAlterConfigsRequest,
@@ -16,6 +16,7 @@ use ketcd_base::types::TopicName;
 use ketcd_broker::admin::configs::ConfigChange;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
+use ketcd_client::requests::configs::RESOURCE_LIMITS;
 use ketcd_client::requests::mirrors::{CHANGES_KEY, RESOURCE_MIRROR};
 use ketcd_config::{AlterOp, Change};
 
@@ -47,6 +48,14 @@ macro_rules! altered {
                     let change = $change(resource)?;
                     deadline.start_element()?;
                     return change_mark(&$context, &named.1, &change, $request.validate_only).await;
+                }
+                if named.0 == RESOURCE_LIMITS {
+                    $access.cluster(Operation::Alter)?;
+                    check_once(&repeated, &named, "resource")?;
+                    let change = $change(resource)?;
+                    deadline.start_element()?;
+                    let (admin, who) = (&$context.broker.admin, $context.who());
+                    return admin.alter_limits(&named.1, change, $request.validate_only, &who).await;
                 }
 
                 let entity = config_entity(&$access, Operation::AlterConfigs, named.0, &named.1)?;

@@ -30,7 +30,13 @@ impl Api for ApiVersions {
 
     fn handle(self, context: RequestContext, _: Access) -> MaybeFuture<Self::Response> {
         context.connection.is_librdkafka.store(is_librdkafka(&self), Ordering::Relaxed);
-        let described = check(&context, &self).map(|()| describe(&context, &self));
+        let checked = check(&context, &self);
+        if checked.is_ok() {
+            context.connection.client.set_software(&self.software_name, &self.software_version);
+        }
+        context.count_request(0);
+
+        let described = checked.map(|()| describe(&context, &self));
         MaybeFuture::Ready(described.unwrap_or_else(ApiVersionsResponse::with_error))
     }
 }

@@ -25,6 +25,9 @@ impl Api for DeleteGroups {
                     context.broker.coordinators.group.ask(&group, DeleteGroup(group.clone())).await
                 };
                 let error = deleted.await.unwrap_or_else(|code| code);
+                if error.is_none() {
+                    context.audit(format!("deleted group {group}"));
+                }
                 DeletedGroup { group, error, message: (!error.is_none()).then(|| error.message().to_owned()) }
             });
             DeleteGroupsResponse { results: results.await, throttle_time_ms: 0 }

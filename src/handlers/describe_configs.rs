@@ -177,6 +177,7 @@ fn rows(
         | ConfigEntity::Token(_)
         | ConfigEntity::Tier(_)
         | ConfigEntity::RemoteStore
+        | ConfigEntity::Limit(_)
         | ConfigEntity::RestoredOffsets(_)
         | ConfigEntity::Quota(_) => Err(ApiError::invalid("client metrics have no configuration here")),
     }

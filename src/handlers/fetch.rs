@@ -19,6 +19,7 @@ use ketcd_base::sys::FilesOfSlices;
 use ketcd_base::telemetry::metrics::{self, Flow};
 use ketcd_base::types::quota::Quota;
 use ketcd_base::types::{BrokerEpoch, BrokerId, Offset, TopicId};
+use ketcd_broker::clients::TopicUse;
 use ketcd_broker::fetch::session::{FetchPartition, SessionContext, SessionError, SessionRequest};
 use ketcd_broker::fetch::{self, Content, FetchError, FetchParams, Fetched, Records};
 use ketcd_client::WEB_UI_CLIENT_ID;
@@ -276,6 +277,9 @@ impl<'a> ResponseBuilder<'a> {
         let partition_count = fetched.len();
         for of_topic in fetched.chunk_by_mut(Fetched::has_topic_of) {
             let Some(key) = of_topic.first().map(|first| &first.asked.key.topic) else { continue };
+            if self.is_traffic && of_topic.iter().any(|one| one.outcome.is_ok()) {
+                note_read(self.context, key);
+            }
             let mut add_topic = || {
                 topics.push(empty_topic(key));
                 topics.len() - 1
@@ -385,6 +389,17 @@ impl<'a> ResponseBuilder<'a> {
 fn is_of_web_ui(context: &RequestContext) -> bool {
     context.client_id.as_deref() == Some(WEB_UI_CLIENT_ID)
         && context.permissions().is_none_or(|permissions| permissions.whole_cluster(Operation::ClusterAction))
+}
+
+/// Notes for `ketcd clients` that the client reads a topic.
+fn note_read(context: &RequestContext, topic: &TopicKey) {
+    let id = match topic {
+        TopicKey::Id(id) => Some(*id),
+        TopicKey::Name(name) => context.broker.cx.partitions.topic(name).map(|topic| topic.id),
+    };
+    if let Some(id) = id {
+        context.connection.client.note_topic(id, TopicUse::Reads);
+    }
 }
 
 fn empty_topic(key: &TopicKey) -> FetchedTopic {

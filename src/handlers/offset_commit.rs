@@ -7,7 +7,10 @@
 //!   same name.
 //! - Partitions that do not exist get an error each, and are not sent to the coordinator.
 
+use std::collections::BTreeSet;
+
 use ketcd_base::types::MaybeFuture;
+use ketcd_broker::coordinators::resets::Reset;
 use ketcd_coordinator::group::command::PartitionErrors;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
@@ -33,11 +36,29 @@ impl Api for OffsetCommit {
             return MaybeFuture::Ready(response);
         }
         self.knows_stale_epoch = context.version >= 9;
-        let committed = context.broker.coordinators.group.ask(&self.group.clone(), self);
+        let group = self.group.clone();
+        let coordinators = &context.broker.coordinators;
+        let reset = coordinators.reset_in(&self, context.client_id.as_deref().unwrap_or_default());
+        let committed = coordinators.group.ask(&group, self);
         poll_in_order(async move {
-            fill_topics(&mut response.topics, committed.await);
+            let committed = committed.await;
+            if let (Some(reset), Ok(errors)) = (&reset, &committed) {
+                audit_reset(&context, &group, reset, errors);
+            }
+            fill_topics(&mut response.topics, committed);
             response
         })
+    }
+}
+
+fn audit_reset(context: &RequestContext, group: &str, reset: &Reset, errors: &PartitionErrors) {
+    let failed = errors.iter().flat_map(|(topic, partitions)| {
+        partitions.iter().filter(|it| !it.error.is_none()).map(move |it| (&**topic, it.index))
+    });
+    let failed: BTreeSet<_> = failed.collect();
+    let has_succeeded = |topic: &str, index| !failed.contains(&(topic, index));
+    if let Some(what) = context.connection.recorded_resets.entry(group, reset, has_succeeded) {
+        context.audit(what);
     }
 }
 

@@ -25,16 +25,27 @@ impl Api for OffsetDelete {
         }
         let allowed = access.group(Operation::Delete, &self.group);
         let mut topics = take_refused(&context.broker.image(), &access, &mut self.topics);
-        let deleted =
-            ask_coordinator(&context, allowed, &self.group.clone(), self, OffsetDeleteResponse::with_error);
+        let group = self.group.clone();
+        let deleted = ask_coordinator(&context, allowed, &group, self, OffsetDeleteResponse::with_error);
         deleted.map(move |mut response| {
             if response.error == ErrorCode::None {
                 let errors = response.topics.iter().flat_map(|(_, partitions)| partitions);
                 fill(topics.iter_mut().flat_map(|(_, partitions)| partitions), errors.map(|one| one.error));
+                audit(&context, &group, &topics);
                 response.topics = topics;
             }
             response
         })
+    }
+}
+
+fn audit(context: &RequestContext, group: &str, topics: &[(Arc<str>, Vec<PartitionError>)]) {
+    let deleted = topics.iter().flat_map(|(topic, partitions)| {
+        partitions.iter().filter(|it| it.error.is_none()).map(move |it| format!("{topic}-{}", it.index))
+    });
+    let deleted: Vec<String> = deleted.collect();
+    if !deleted.is_empty() {
+        context.audit(format!("deleted offsets of group {group}: {}", deleted.join(", ")));
     }
 }
 

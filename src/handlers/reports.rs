@@ -7,22 +7,26 @@ use std::sync::{Arc, LazyLock};
 use futures_util::future::BoxFuture;
 use ketcd_base::types::{BrokerId, TopicPartition};
 use ketcd_broker::admin::assignment::Hosts;
+use ketcd_broker::admin::configs::broker_entity;
 use ketcd_broker::controller::rebalance_preview;
 use ketcd_broker::election::{by_logs, damaged};
 use ketcd_broker::errors::ApiError;
-use ketcd_broker::reports::why;
+use ketcd_broker::reports::{history, why};
 use ketcd_broker::{Broker, links, tiering};
 use ketcd_client::reports::{
-    Argument, DAMAGED, DELETED_TOPICS, DRAIN_PREVIEW, HOLES, LINK, LOGS, LOSSES, MIRROR, NODES,
-    OFFLINE_BROKERS, PROBLEMS, PROMOTED, PartitionReport, REBALANCE_PREVIEW, REMOVALS, RESTORED_LOGS,
-    RebalancePreview, Report, STATUS, STRAYS, TIERS, WARNINGS, WHY,
+    Argument, CLIENTS, ClientFilter, ClientList, DAMAGED, DELETED_TOPICS, DRAIN_PREVIEW, HISTORY, HOLES,
+    LIMITS, LINK, LOGS, LOSSES, MIRROR, NODES, OFFLINE_BROKERS, PROBLEMS, PROMOTED, PartitionReport,
+    REBALANCE_PREVIEW, REBALANCES, REMOVALS, RESTORED_LOGS, Rebalance, RebalancePreview, Report, STATUS,
+    STRAYS, TIERS, WARNINGS, WHY,
 };
+use ketcd_coordinator::group::shard::GroupShard;
+use ketcd_coordinator::runtime::AnyCoordinator as _;
 use ketcd_metadata::image::{ClusterImage, ConfigEntity, TopicImage};
 use ketcd_protocol::error::ErrorCode;
 use serde::Serialize;
 
 use super::dispatch::access::{Access, Operation};
-use super::dispatch::wire::{RESOURCE_BROKER, RESOURCE_TOPIC, config_entity};
+use super::dispatch::wire::{RESOURCE_BROKER, RESOURCE_GROUP, RESOURCE_TOPIC, config_entity};
 
 /// Every report.
 pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
@@ -39,6 +43,14 @@ pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
         Question::about_broker(&DAMAGED, |broker| damaged::own(&broker.cx)),
         Question::about_broker(&DELETED_TOPICS, |broker| broker.admin.deleted_topics()),
         Question::about_broker(&RESTORED_LOGS, |broker| vec![broker.restore.report_logs()]),
+        Question::new(&CLIENTS, Scope::BrokerForAnyone, clients),
+        Question::new(&HISTORY, Scope::History, async |asked, filter| {
+            Ok(asked.broker.reports.history(filter).await?)
+        }),
+        Question::new(&LIMITS, Scope::Cluster, async |asked, ()| {
+            on_storage_thread(asked.broker, |broker| broker.admin.limit_reports()).await
+        }),
+        Question::new(&REBALANCES, Scope::Group, async |asked, ()| rebalances(&asked)),
         Question::new(&REBALANCE_PREVIEW, Scope::Broker, |asked, ()| preview(asked, None)),
         Question::new(&DRAIN_PREVIEW, Scope::Broker, |asked, drained| preview(asked, Some(drained))),
         Question::of_peer(&LINK, |broker, probe| links::respond(&broker.cx, probe)),
@@ -56,7 +68,7 @@ pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
         Question::new(&DAMAGED, Scope::Topic, async |asked, ()| {
             Ok(asked.broker.admin.damaged_replicas(asked.topic()?).await)
         }),
-        Question::new(&WHY, Scope::TopicWithAudit, explain),
+        Question::new(&WHY, Scope::TopicAndCluster, explain),
     ]
 });
 
@@ -80,18 +92,26 @@ enum Scope {
     Broker,
     /// This broker, for another broker: a user with ClusterAction.
     Peer,
+    /// This broker, for every user. The report shows each user only what that user may see.
+    BrokerForAnyone,
+    /// The cluster, which is the broker without a name, for a user with DescribeConfigs on the cluster.
+    Cluster,
+    /// The cluster, for a user who may see what other users do: see [`Access::sees_users`].
+    History,
+    /// A group, for a user with Describe on it.
+    Group,
     /// A topic, for a user with DescribeConfigs on it.
     Topic,
-    /// A topic, for a user with DescribeConfigs on it and on the cluster. The audit trail names other
-    /// clients.
-    TopicWithAudit,
+    /// A topic, for a user with DescribeConfigs on it and on the cluster.
+    TopicAndCluster,
 }
 
 /// What the function of a report gets.
 struct Asked {
     broker: Arc<Broker>,
     image: Arc<ClusterImage>,
-    /// The name of the topic, or the id of the broker.
+    access: Access,
+    /// The name of the topic or the group, or the id of the broker.
     resource: String,
 }
 
@@ -118,10 +138,7 @@ impl Question {
 
     /// A report about this broker. It is computed on a storage thread, because it may wait for a disk.
     fn about_broker<T: Serialize + Send>(report: &'static Report<T>, compute: fn(&Broker) -> T) -> Self {
-        Self::new(report, Scope::Broker, move |Asked { broker, .. }, ()| async move {
-            let log_dirs = Arc::clone(&broker.cx.log_dirs);
-            log_dirs.describe(move || Some(compute(&broker))).await.ok_or_else(not_computed)
-        })
+        Self::new(report, Scope::Broker, move |asked, ()| on_storage_thread(asked.broker, compute))
     }
 
     /// A question of another broker, which is answered from memory.
@@ -143,8 +160,12 @@ impl Question {
     /// Whether `key` of a resource requests this report.
     pub fn is_asked_by(&self, resource_type: i8, resource_name: &str, key: &str) -> bool {
         let is_its_resource = match self.scope {
-            Scope::Broker | Scope::Peer => resource_type == RESOURCE_BROKER && is_plain_id(resource_name),
-            Scope::Topic | Scope::TopicWithAudit => resource_type == RESOURCE_TOPIC,
+            Scope::Broker | Scope::Peer | Scope::BrokerForAnyone => {
+                resource_type == RESOURCE_BROKER && is_plain_id(resource_name)
+            }
+            Scope::Cluster | Scope::History => resource_type == RESOURCE_BROKER && resource_name.is_empty(),
+            Scope::Group => resource_type == RESOURCE_GROUP,
+            Scope::Topic | Scope::TopicAndCluster => resource_type == RESOURCE_TOPIC,
         };
         let has_argument = self.name.ends_with('.');
         is_its_resource && if has_argument { key.starts_with(self.name) } else { key == self.name }
@@ -160,8 +181,12 @@ impl Question {
     ) -> Result<String, ApiError> {
         self.check_access(broker.id(), access, resource_name)?;
 
-        let asked =
-            Asked { broker: Arc::clone(broker), image: broker.image(), resource: resource_name.into() };
+        let asked = Asked {
+            broker: Arc::clone(broker),
+            image: broker.image(),
+            access: access.clone(),
+            resource: resource_name.into(),
+        };
         let unreadable = || ApiError::invalid(format!("the argument of {} cannot be read", self.name));
         (self.answer)(asked, key).ok_or_else(unreadable)?.await
     }
@@ -173,8 +198,14 @@ impl Question {
             Scope::Peer => {
                 check_own_id(me, &config_entity(access, Operation::ClusterAction, RESOURCE_BROKER, name)?)
             }
+            Scope::BrokerForAnyone => broker_entity(name).map_or(Ok(()), |named| check_own_id(me, &named)),
+            Scope::Cluster => Ok(access.cluster(describe)?),
+            Scope::History => {
+                Ok(access.cluster(Operation::Describe).and_then(|()| access.cluster(describe))?)
+            }
+            Scope::Group => Ok(access.group(Operation::Describe, name)?),
             Scope::Topic => config_entity(access, describe, RESOURCE_TOPIC, name).map(drop),
-            Scope::TopicWithAudit => {
+            Scope::TopicAndCluster => {
                 config_entity(access, describe, RESOURCE_TOPIC, name)?;
                 Ok(access.cluster(describe)?)
             }
@@ -198,6 +229,42 @@ pub(crate) fn check_own_id(me: BrokerId, named: &ConfigEntity) -> Result<(), Api
     }
 }
 
+/// Computes a report that may wait for a disk, or takes too long for a thread that serves requests.
+async fn on_storage_thread<T: Send + 'static>(
+    broker: Arc<Broker>,
+    compute: impl FnOnce(&Broker) -> T + Send + 'static,
+) -> Result<T, ApiError> {
+    let log_dirs = Arc::clone(&broker.cx.log_dirs);
+    log_dirs.describe(move || Some(compute(&broker))).await.ok_or_else(not_computed)
+}
+
+/// Lists the clients that `filter` selects. A user who may not see other users gets only its own clients.
+async fn clients(asked: Asked, filter: ClientFilter) -> Result<ClientList, ApiError> {
+    let Asked { broker, image, access, .. } = asked;
+    on_storage_thread(broker, move |broker| {
+        let own = access.user().filter(|_| !access.sees_users());
+        let is_of_other = filter.user.as_deref().zip(own).is_some_and(|(asked, own)| asked != own);
+        let filter = ClientFilter { user: own.map(str::to_owned).or(filter.user), ..filter };
+        let list = || broker.clients.list(&filter, &image, |topic| access.sees_topic(topic));
+        ClientList { clients: if is_of_other { Vec::new() } else { list() }, has_only_own: own.is_some() }
+    })
+    .await
+}
+
+fn rebalances(asked: &Asked) -> Result<Vec<Rebalance>, ApiError> {
+    let groups = &asked.broker.coordinators.group;
+    let of_group = |shard: &GroupShard| shard.rebalances_of(&asked.resource).map(|it| it.last.clone());
+    let inspected = groups.inspect_partition(groups.partition_of(&asked.resource), of_group);
+    let (_, last) = inspected.ok_or(ErrorCode::NotCoordinator)?;
+    let reports = last.into_iter().flatten().map(|it| Rebalance {
+        at: why::time(it.at_ms),
+        reason: it.reason.to_owned(),
+        member: it.member.map(Into::into),
+        client_reason: it.client_reason.map(Into::into),
+    });
+    Ok(reports.collect())
+}
+
 /// Computes what a rebalance would move, or the drain of the broker `drained`.
 async fn preview(asked: Asked, drained: Option<BrokerId>) -> Result<RebalancePreview, ApiError> {
     rebalance_preview::of(&asked.broker.peers, drained).await.ok_or_else(not_computed)
@@ -207,8 +274,15 @@ async fn preview(asked: Asked, drained: Option<BrokerId>) -> Result<RebalancePre
 async fn explain(asked: Asked, index: usize) -> Result<PartitionReport, ApiError> {
     let topic = asked.topic()?;
     let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
-    // The rest of the report is also useful while etcd is unavailable.
-    let trail = asked.broker.cx.metadata.audit_trail().await.unwrap_or_default();
+    let mut trail = Vec::new();
+    if asked.access.sees_users() {
+        let (name, partition) = (topic.name.clone(), i32::try_from(index).ok());
+        let is_about = move |entry: &_| history::is_about(entry, name.as_str(), partition);
+        // The rest of the report is also useful while etcd is unavailable.
+        trail.extend(
+            asked.broker.cx.metadata.audit_trail(is_about, why::AUDIT_MAX).await.unwrap_or_default().entries,
+        );
+    }
 
     let mut report = why::report(&asked.image, topic, index, state, &trail);
     let partition = TopicPartition::new(topic.name.clone(), report.partition);

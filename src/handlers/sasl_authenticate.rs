@@ -88,6 +88,10 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<LoginOutcome> 
     let mechanism = match &exchange {
         ServerExchange::Begun(mechanism) | ServerExchange::AwaitsProof { mechanism, .. } => *mechanism,
     };
+    let claimed_user = match &exchange {
+        ServerExchange::AwaitsProof { user, is_token: false, .. } => Some(user.clone()),
+        _ => None,
+    };
     let image = context.broker.image();
     let verifier = |hash: Hash, first: &ClientFirst| {
         if first.is_token {
@@ -105,13 +109,13 @@ fn advance(context: &RequestContext, token: &[u8]) -> MaybeFuture<LoginOutcome> 
         Ok(Step::Done { user, is_token: false, reply }) => succeed(context, mechanism, &user, reply, None),
         Ok(Step::Done { user: id, reply, .. }) => {
             let Some(token) = context.broker.auth.token(&id) else {
-                return refuse(context, mechanism, &LoginError::WrongPassword);
+                return refuse(context, mechanism, None, &LoginError::WrongPassword);
             };
             succeed(context, mechanism, &token.owner, reply, Some(token.expires_ms))
         }
         Ok(Step::CheckToken(bearer)) => check_token(context, bearer),
         Ok(Step::Check(user, password)) => check_password(context, user, password),
-        Err(why) => refuse(context, mechanism, &why),
+        Err(why) => refuse(context, mechanism, claimed_user.as_deref(), &why),
     }
 }
 
@@ -123,7 +127,7 @@ fn check_password(context: &RequestContext, user: String, password: Secret) -> M
         if has_password(&context.broker, sasl, &user, password).await {
             succeed(&context, Mechanism::Plain, &user, String::new(), None).await
         } else {
-            refuse(&context, Mechanism::Plain, &LoginError::WrongPassword).await
+            refuse(&context, Mechanism::Plain, Some(&user), &LoginError::WrongPassword).await
         }
     }))
 }
@@ -198,25 +202,45 @@ fn succeed(
     respond(if context.version >= 1 { response.with_session_lifetime_ms(session_ms) } else { response })
 }
 
-/// A wrong password gets Kafka's sentence, which programs search for.
-fn refuse(context: &RequestContext, mechanism: Mechanism, why: &LoginError) -> MaybeFuture<LoginOutcome> {
+/// Refuses a client that has claimed to be `user`. A wrong password gets Kafka's sentence, which programs
+/// search for.
+fn refuse(
+    context: &RequestContext,
+    mechanism: Mechanism,
+    user: Option<&str>,
+    why: &LoginError,
+) -> MaybeFuture<LoginOutcome> {
     if *why == LoginError::WrongPassword {
-        return fail_with_message(context, mechanism, why, mechanism.wrong_password_message());
+        return fail_with_message(context, mechanism, user, why, mechanism.wrong_password_message());
     }
     fail(context, mechanism, why)
 }
 
 fn fail(context: &RequestContext, mechanism: Mechanism, why: &dyn Error) -> MaybeFuture<LoginOutcome> {
-    fail_with_message(context, mechanism, why, format!("Authentication failed with {mechanism}: {why}"))
+    fail_with_message(context, mechanism, None, why, format!("Authentication failed with {mechanism}: {why}"))
 }
 
-/// The client gets `message` after a delay, and the log gets `why`.
+/// Whether etcd or the connection's listener has a password for `user`.
+fn exists(context: &RequestContext, user: &str) -> bool {
+    let sasl = context.listener().and_then(|listener| listener.security.sasl.as_ref());
+    let image = context.broker.image();
+    sasl.is_some_and(|sasl| sasl.plain_users.contains_key(user))
+        || Hash::ALL.into_iter().any(|hash| users::verifier(&image, hash, user).is_some())
+}
+
+/// The client gets `message` after a delay, and the log gets `why`. `ketcd clients` shows `user`, if it
+/// exists.
 fn fail_with_message(
     context: &RequestContext,
     mechanism: Mechanism,
+    user: Option<&str>,
     why: &dyn Error,
     message: String,
 ) -> MaybeFuture<LoginOutcome> {
+    let user = user.filter(|user| exists(context, user));
+    let client_id = context.client_id.as_deref().unwrap_or_default();
+    let host = context.connection.peer.ip();
+    context.connection.client.count_failed_login(&context.broker.clients, user, host, client_id);
     context.connection.login.fail();
 
     let response = SaslAuthenticateResponse::default()

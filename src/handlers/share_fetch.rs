@@ -12,6 +12,7 @@ use bytes::Bytes;
 use kafka_protocol::protocol::Request;
 use ketcd_base::types::quota::Quota;
 use ketcd_base::types::{BrokerId, MaybeFuture};
+use ketcd_broker::clients::TopicUse;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::share::request::{Limits, PartitionResponses, ShareRequest};
 use ketcd_broker::share::sessions::SessionId;
@@ -138,6 +139,9 @@ fn respond(
     let mut body = match responses {
         Ok(responses) => {
             pause = pause.max(context.count_bytes(Quota::ConsumerBytes, responses.size_bytes));
+            for ((topic, _), _) in responses.partitions.iter().filter(|(_, one)| one.error.is_none()) {
+                context.connection.client.note_topic(*topic, TopicUse::Reads);
+            }
             let node_endpoints = leaders(context, &responses);
             let topics = by_topic(responses.partitions.into_iter().map(|((topic, _), one)| (topic, one)));
             ShareFetchResponse { lock_ms: responses.lock_ms, node_endpoints, topics, ..Default::default() }

@@ -190,8 +190,15 @@ async fn alter(
         });
         topics.push(AlteredTopic { name, id: id.unwrap_or(TopicId::ZERO), partitions: partitions.collect() });
     }
+    let moves = offsets.iter().filter_map(|((id, index), offset)| {
+        Some(format!("{}-{index} -> {offset}", image.topic_by_id(*id)?.name))
+    });
+    let moves: Vec<String> = moves.collect();
     let alteration = AlterStartOffsets { group: request.group.clone(), offsets };
     context.broker.coordinators.group.ask(&request.group, alteration).await??;
+    if !moves.is_empty() {
+        context.audit(format!("reset offsets of group {}: {}", request.group, moves.join(", ")));
+    }
     Ok(topics)
 }
 
@@ -206,6 +213,11 @@ async fn delete(
     let deletion =
         DeleteStartOffsets { group: request.group.clone(), topics: ids.iter().flatten().copied().collect() };
     let deleted = context.broker.coordinators.group.ask(&request.group, deletion).await??;
+    if !deleted.is_empty() {
+        let names: Vec<_> =
+            deleted.iter().filter_map(|id| Some(image.topic_by_id(*id)?.name.as_str())).collect();
+        context.audit(format!("deleted offsets of group {}: {}", request.group, names.join(", ")));
+    }
     let topics = request.topics.into_iter().zip(ids).map(|(topic, id)| {
         let (error, message) = match id {
             Ok(id) if deleted.contains(&id) => (ErrorCode::None, None),

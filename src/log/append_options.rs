@@ -45,4 +45,6 @@ pub struct AppendOptions {
     pub verified: Option<VerificationGuard>,
     /// The calling thread has no time left, so a storage thread decompresses even a small batch.
     pub is_caller_busy: bool,
+    /// The topic may not grow. Only the retry of a batch that the log has already succeeds.
+    pub is_over_limit: bool,
 }

@@ -190,6 +190,9 @@ pub enum AppendError {
         /// The batch's base offset.
         got: Offset,
     },
+    /// The caller has said that the topic may not grow. Kafka: `POLICY_VIOLATION`.
+    #[error("the topic is over its limit of bytes")]
+    OverLimit,
     /// The batch is not from the mirror's source. Kafka: `POLICY_VIOLATION`, which clients do not retry.
     #[error(
         "topic {topic} is a read-only mirror of a topic in another cluster; `ketcd mirror promote {topic}` \

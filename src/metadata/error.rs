@@ -62,6 +62,13 @@ pub enum MetadataError {
         /// Why not.
         why: String,
     },
+    /// The topics of a prefix would have more partitions than its limit allows.
+    #[error(
+        "the topics of prefix {prefix} have {present} partitions, and {added} more would break their limit \
+         partitions={most}: add at most {}, delete topics, or ask for a higher limit",
+        most.saturating_sub(*present)
+    )]
+    OverLimit { prefix: ketcd_base::types::TopicName, most: usize, present: usize, added: usize },
     /// A broker named in an assignment is not registered.
     #[error("broker {id} has no live registration; choose live brokers")]
     BrokerNotLive { id: BrokerId },
@@ -293,6 +300,7 @@ impl MetadataError {
             Self::AlreadyExists { .. }
             | Self::NotFound { .. }
             | Self::Invalid { .. }
+            | Self::OverLimit { .. }
             | Self::TooLarge { .. } => Remedy::OtherRequest,
         }
     }

@@ -31,6 +31,8 @@ pub const SHARE_VERSION: &str = "share.version";
 pub const TIERED_VERSION: &str = "tiered.version";
 /// The feature for mirrors.
 pub const MIRROR_VERSION: &str = "mirror.version";
+/// The feature for the limits of prefixes.
+pub const LIMIT_VERSION: &str = "limit.version";
 
 /// The levels that a version supports of a feature that it does not know.
 const UNKNOWN: Levels = Levels { min: 0, max: 0 };
@@ -71,6 +73,12 @@ pub static FEATURES: &[Feature] = &[
         objection: |_, level| {
             (level < 1).then(|| LevelConflict::Final("Groups of KIP-848 are always served.".to_owned()))
         },
+    },
+    Feature {
+        name: LIMIT_VERSION,
+        supported: Levels { min: 0, max: 1 },
+        level_before: 0,
+        objection: |image, level| if level < 1 { limits(image) } else { None },
     },
     Feature {
         name: MIRROR_VERSION,
@@ -176,6 +184,14 @@ fn remote_records(image: &ClusterImage) -> Option<LevelConflict> {
         ),
     };
     Some(LevelConflict::Final(why))
+}
+
+/// Finds a prefix with limits.
+fn limits(image: &ClusterImage) -> Option<LevelConflict> {
+    let (prefix, _) = image.stored_limits().next()?;
+    Some(LevelConflict::Final(format!(
+        "Prefix {prefix} has limits: remove them with `ketcd limit unset` first."
+    )))
 }
 
 /// Finds a mirror, or a deleted mirror that can come back.
@@ -296,15 +312,25 @@ impl ClusterImage {
 
     /// Fails unless [`MIRROR_VERSION`] is finalized.
     pub fn check_mirrors(&self) -> Result<(), MetadataError> {
-        if find(MIRROR_VERSION).is_some_and(|feature| self.level(feature) > 0) {
+        self.check_level(MIRROR_VERSION, "a mirror cannot be created")
+    }
+
+    /// Fails unless [`LIMIT_VERSION`] is finalized.
+    pub fn check_limits(&self) -> Result<(), MetadataError> {
+        self.check_level(LIMIT_VERSION, "a limit cannot be set")
+    }
+
+    /// Fails with the message `what` if the cluster is at level 0 of the feature `name`.
+    fn check_level(&self, name: &str, what: &str) -> Result<(), MetadataError> {
+        if find(name).is_some_and(|feature| self.level(feature) > 0) {
             return Ok(());
         }
 
         let why = format!(
-            "the cluster is at level 0 of {MIRROR_VERSION}: when all brokers run this version, raise it with \
-             `ketcd cluster features {MIRROR_VERSION}=1`"
+            "the cluster is at level 0 of {name}: when all brokers run this version, raise it with \
+             `ketcd cluster features {name}=1`"
         );
-        Err(MetadataError::Invalid { what: "a mirror cannot be created".to_owned(), why })
+        Err(MetadataError::Invalid { what: what.to_owned(), why })
     }
 }
 

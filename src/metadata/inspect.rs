@@ -8,11 +8,12 @@ use ketcd_base::types::text::HIDDEN;
 use serde::Serialize;
 use serde_json::Value;
 
+use super::changes::audit;
 use super::error::MetadataError;
 use super::etcd::client::Connector;
 use super::image::apply::{self, Change, KeyEvent};
 use super::image::{ClusterImage, is_credential};
-use super::keys::{AuditValue, CLUSTERS, ClusterValue, Key, Keys, Record, prefix_end};
+use super::keys::{AuditValue, CLUSTERS, ClusterValue, Key, Keys, prefix_end};
 use super::options::ConnectionOptions;
 use super::watch::error::WatchError;
 use super::watch::load::load;
@@ -118,12 +119,9 @@ impl StoredCluster {
     /// The cluster's metadata as one image, as a broker would load it now, and the audit trail, oldest first.
     pub async fn read_state(&self) -> Result<(ClusterImage, Vec<AuditValue>), MetadataError> {
         let snapshot = load(&self.connector, &self.keys).await?;
-        let audit =
-            snapshot.entries.iter().filter_map(|event| match (&event.change, self.keys.parse(&event.key)) {
-                (Change::Put { value, .. }, Ok(Key::Audit(_))) => Record::<AuditValue>::decode(value).ok(),
-                _ => None,
-            });
-        let audit = audit.map(|record| record.value).collect();
+        let family = self.keys.family(&Key::Audit(0));
+        let trail = snapshot.entries.iter().filter(|stored| stored.key.starts_with(&family));
+        let audit = trail.filter_map(audit::entry_of).collect();
         Ok((apply::from_snapshot(&self.keys, &snapshot.entries, snapshot.revision).image, audit))
     }
 

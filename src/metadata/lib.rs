@@ -109,6 +109,7 @@ mod handle;
 pub mod image;
 pub mod inspect;
 pub mod keys;
+pub mod limits;
 mod options;
 mod outage;
 pub mod parts;
@@ -120,7 +121,7 @@ pub mod tiers;
 pub mod txn;
 mod watch;
 
-pub use changes::audit::KEPT as AUDIT_ENTRIES_KEPT;
+pub use changes::audit::{AuditTrail, BYTES_KEPT as AUDIT_BYTES_KEPT};
 pub use changes::mirrors::{MarkError, check_new_mark, mark_after};
 pub use changes::partitions::PartitionOutcome;
 #[cfg(any(test, feature = "testing"))]

@@ -174,6 +174,10 @@ impl AdminSource for Health {
         }
     }
 
+    fn has_logins(&self) -> bool {
+        self.serving.get().is_none_or(|serving| serving.broker.broker_config().authenticates())
+    }
+
     fn version(&self) -> VersionInfo {
         let broker = self.serving.get().map(|serving| &serving.broker);
         VersionInfo {

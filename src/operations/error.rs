@@ -181,8 +181,7 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
              cluster health",
         ),
         ErrorCode::PolicyViolation => Some(
-            "a limit or a setting of the cluster forbids this; list the settings: ketcd config \
-             describe --all",
+            "a limit or a setting forbids this; list them: ketcd limit list; ketcd config describe --all",
         ),
         ErrorCode::TopicDeletionDisabled => Some(
             "the brokers have delete.topic.enable=false; to delete only the records: ketcd topic trim NAME \

@@ -12,6 +12,7 @@
 //! | [`topic`], [`why`] | topics and their partitions; why a partition last changed |
 //! | [`group`], [`txn`] | groups and their offsets; transactions |
 //! | [`acl`], [`user`] | ACLs; users with SCRAM credentials |
+//! | [`clients`], [`history`], [`limits`] | who uses the cluster; who has changed it; the limits of prefixes |
 //! | [`wait`] | waiting for a cluster, with a time limit |
 //!
 //! Begin reading at [`error`](mod@error), and then read [`client`].
@@ -23,9 +24,12 @@
 
 pub mod acl;
 pub mod client;
+pub mod clients;
 pub mod cluster;
 pub mod error;
 pub mod group;
+pub mod history;
+pub mod limits;
 pub mod prelude;
 pub mod topic;
 pub mod txn;

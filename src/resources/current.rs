@@ -8,9 +8,11 @@ use ketcd_base::types::TopicId;
 use ketcd_base::types::quota::QuotaEntity;
 use ketcd_client::BrokerConn;
 use ketcd_client::messages::MetadataRequest;
+use ketcd_client::reports::LIMITS;
 use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_client::requests::quotas::Quotas;
 use ketcd_client::requests::replicas::{Candidate, MIN_IN_SYNC};
+use ketcd_client::requests::reports::ReportError;
 use ketcd_client::requests::users::Users;
 use ketcd_client::requests::{AdminError, acls, mirrors, quotas, topics, users};
 use ketcd_config::{ConfigSource, value};
@@ -36,6 +38,8 @@ pub struct Current {
     pub acls: BTreeSet<Acl>,
     pub quotas: Quotas,
     pub broker_configs: Configs,
+    /// The limits of each prefix.
+    pub limits: BTreeMap<String, Configs>,
     /// The keys for all brokers whose values no request returns.
     pub hidden_configs: Vec<String>,
     /// The brokers were asked for ACLs, and cannot have any.
@@ -58,6 +62,15 @@ impl Defaults {
             replicas: configs::number(values, "default.replication.factor"),
             min_in_sync: configs::number(values, MIN_IN_SYNC),
         }
+    }
+}
+
+/// Reads the limits of all prefixes. Apache Kafka has none.
+async fn limits(peer: &mut BrokerConn) -> Result<BTreeMap<String, Configs>, AdminError> {
+    match peer.report(&Resource::AllBrokers, &LIMITS, &()).await {
+        Ok(reports) => Ok(reports.into_iter().map(|report| (report.prefix, report.limits)).collect()),
+        Err(ReportError::Failed(error)) => Err(error),
+        Err(ReportError::NotSupported(_) | ReportError::Unreadable(..)) => Ok(BTreeMap::new()),
     }
 }
 
@@ -115,6 +128,9 @@ impl Current {
             if is_needed || has_users {
                 present.quotas =
                     unless_refused(quotas::list(peer, &QuotaEntity::default()).await, is_needed)?;
+            }
+            if needs(|wanted| !wanted.limits.is_empty()) {
+                present.limits = limits(peer).await?;
             }
             if needs(|wanted| !wanted.broker_configs.is_empty()) {
                 let values = configs::describe_one(peer, &Resource::AllBrokers, None).await?;

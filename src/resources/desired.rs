@@ -7,6 +7,7 @@ use ketcd_client::requests::configs::Resource;
 use ketcd_client::requests::mirrors::MARK_SETTING;
 use ketcd_client::requests::quotas::Quotas;
 use ketcd_config::key::Update;
+use ketcd_config::limits::Limit;
 use ketcd_config::registry::{BROKER_KEYS, TOPIC_KEYS};
 use ketcd_config::value;
 use ketcd_security::authorizer::{
@@ -38,6 +39,8 @@ pub struct Desired {
     pub quotas: Quotas,
     /// Some of the values for all brokers.
     pub broker_configs: Configs,
+    /// Some of the limits of each prefix.
+    pub limits: BTreeMap<String, Configs>,
 }
 
 /// What is `None` stays as it is; a new topic gets the default.
@@ -96,6 +99,15 @@ impl Desired {
     pub(super) fn add_settings(&mut self, spec: SettingsSpec) -> Result<(), String> {
         for (key, value) in configs(&Resource::AllBrokers, spec.config.unwrap_or_default())? {
             once(&key, self.broker_configs.insert(key.clone(), value))?;
+        }
+        for (prefix, limits) in spec.limits.unwrap_or_default() {
+            for (name, value) in limits {
+                let value =
+                    Limit::parse(&name).and_then(|limit| limit.stored(&text_of(&value).unwrap_or_default()));
+                let value = value.map_err(|why| format!("spec.limits of prefix {prefix}: {why}"))?;
+                let earlier = self.limits.entry(prefix.clone()).or_default().insert(name.clone(), value);
+                once(format_args!("the limit {name} of prefix {prefix}"), earlier)?;
+            }
         }
         for one in spec.quotas.unwrap_or_default() {
             if one.ip.is_some() == (one.user.is_some() || one.client_id.is_some()) {

@@ -57,6 +57,8 @@ pub struct SettingsSpec {
     pub config: Option<BTreeMap<String, Value>>,
     pub quotas: Option<Vec<ClientRates>>,
     pub acls: Option<Vec<AclRule>>,
+    /// The limits of each prefix of topic names.
+    pub limits: Option<BTreeMap<String, BTreeMap<String, Value>>>,
 }
 
 #[derive(Debug, Serialize, Deserialize)]

@@ -39,12 +39,14 @@ pub fn export(mut present: Current) -> Result<String, String> {
         let [user, client_id, ip] = entity.texts();
         ClientRates { user, client_id, ip, quotas: rates(quotas) }
     });
+    let limits = present.limits.iter().filter_map(|(prefix, limits)| Some((prefix.clone(), config(limits)?)));
     let spec = SettingsSpec {
         config: config(&present.broker_configs),
         quotas: Some(quotas.collect::<Vec<_>>()).filter(|quotas| !quotas.is_empty()),
         acls: rules(present.acls.into_iter(), true),
+        limits: Some(limits.collect::<BTreeMap<_, _>>()).filter(|limits| !limits.is_empty()),
     };
-    if spec.config.is_some() || spec.quotas.is_some() || spec.acls.is_some() {
+    if spec.config.is_some() || spec.quotas.is_some() || spec.acls.is_some() || spec.limits.is_some() {
         texts.push(documents::write(SETTINGS, "cluster", spec)?);
     }
     Ok(texts.join("---\n"))

@@ -33,7 +33,7 @@ const IGNORED_FIELDS: &[&[&str]] = &[
 const FIELDS: &str = "apiVersion kind metadata annotations labels spec topicName userName partitions \
     replicas config authentication authorization quotas acls type password valueFrom secretKeyRef principal \
     resource name patternType operations host user clientId producerByteRate consumerByteRate \
-    requestPercentage controllerMutationRate connectionCreationRate";
+    requestPercentage controllerMutationRate connectionCreationRate limits";
 
 /// Names that other programs have for a field.
 const OTHER_NAMES: [(&str, &str); 5] = [

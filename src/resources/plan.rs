@@ -255,6 +255,13 @@ impl Plan {
         for (key, new) in &wanted.broker_configs {
             plan.config(Resource::AllBrokers, key, present.broker_configs.get(key), Some(new));
         }
+        // Limits come before the topics, which may need higher ones.
+        for (prefix, limits) in &wanted.limits {
+            for (name, new) in limits {
+                let old = present.limits.get(prefix).and_then(|limits| limits.get(name));
+                plan.config(Resource::Limits(prefix.clone()), name, old, Some(new));
+            }
+        }
         for (name, topic) in &wanted.topics {
             match present.topics.get(name) {
                 Some(existing) => {
@@ -387,6 +394,7 @@ impl Plan {
         if old != new {
             let subject = match &of {
                 Resource::Topic(name) => format!("topic {name}, {key}"),
+                Resource::Limits(prefix) => subject::limit(prefix, key),
                 _ => subject::broker_config(key),
             };
             let change = Change::of_value(subject, old, new, Step::Config(of, key.to_owned()));

@@ -64,5 +64,10 @@ fn removals(wanted: &Desired, present: &Current) -> Vec<Change> {
     for (key, old) in &present.broker_configs {
         all.config(Resource::AllBrokers, key, Some(old), None);
     }
+    for (prefix, limits) in &present.limits {
+        limits
+            .iter()
+            .for_each(|(name, old)| all.config(Resource::Limits(prefix.clone()), name, Some(old), None));
+    }
     all.changes
 }

@@ -31,6 +31,10 @@ pub fn quota(entity: &QuotaEntity, name: &str) -> String {
     format!("quota of {entity}, {name}")
 }
 
+pub fn limit(prefix: &str, name: &str) -> String {
+    format!("limit of prefix {prefix}, {name}")
+}
+
 pub fn broker_config(key: &str) -> String {
     format!("all brokers, {key}")
 }

@@ -12,10 +12,8 @@ use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_base::types::{Moment, task};
 use ketcd_base::warn;
-use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
-use ketcd_broker::share::sessions::ShareConnection;
+use ketcd_broker::fetch::FetchPace;
 use ketcd_handlers::Connection;
-use ketcd_handlers::dispatch::refused_batches::RefusedBatches;
 use tokio_util::sync::CancellationToken;
 
 use super::admission::TooMany;
@@ -131,19 +129,9 @@ impl Acceptor {
         } else {
             SocketAddr::new(peer.ip().to_canonical(), peer.port())
         };
-        let connection = Arc::new(Connection {
-            listener: self.listener.name.clone(),
-            peer,
-            refused_batches: RefusedBatches::default(),
-            share_sessions: ShareConnection::default(),
-            fetch_pace: FetchPace::new(self.runtimes.are_cores_full()),
-            fetch_rotation: FetchRotation::default(),
-            read_ahead: ReadAheadShare::default(),
-            is_librdkafka: false.into(),
-            awaits_memory: false.into(),
-            is_of_broker: false.into(),
-            login: identify::before_handshake(&self.listener.identification),
-        });
+        let login = identify::before_handshake(&self.listener.identification);
+        let fetch_pace = FetchPace::new(self.runtimes.are_cores_full());
+        let connection = Arc::new(Connection::new(self.listener.name.clone(), peer, login, fetch_pace));
         let Some(runtime) = self.runtimes.least_loaded() else { return };
         let admitted = if self.shared.service.admits_connection(peer.ip()) {
             self.shared.admission.admit(peer.ip(), runtime.connections.clone(), self.listener.is_protected)

@@ -14,6 +14,7 @@ use ketcd_base::telemetry::metrics::{self, Flow};
 use ketcd_base::types::Moment;
 use ketcd_broker::requests::reservation::Reservation;
 use ketcd_handlers::{CloseReason, Concurrency, Response};
+use ketcd_protocol::messages::produce::PRODUCE_KEY;
 
 use super::budget::unsent::{Backlog, UnsentMemory};
 use super::outgoing::{Destination, Outgoing};
@@ -232,6 +233,10 @@ impl Pipeline {
             let Some(slot) = self.slots.front_mut() else { return };
             let Some(response) = slot.response.take() else { return };
             metrics::request_done(slot.api_key, now - slot.received_at);
+            if slot.api_key == PRODUCE_KEY {
+                let appended_at = response.appended_at.map_or(now, |at| at.max(slot.received_at));
+                metrics::produce_done([appended_at - slot.received_at, now - appended_at, response.pause]);
+            }
 
             self.waiting_bytes -= response.size_bytes();
             self.outgoing.push(response);

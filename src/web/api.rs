@@ -114,7 +114,13 @@ async fn one_broker(visitor: Visitor, Query(Broker { id }): Query<Broker>) -> Ap
 }
 
 async fn topics(visitor: Visitor, Query(rate): Query<Rate>) -> ApiResult {
-    let wanted = ListQuery { internal: true, usage: rate.usage(), retention: true, records: true };
+    let wanted = ListQuery {
+        internal: true,
+        usage: rate.usage(),
+        retention: true,
+        records: true,
+        last_written: false,
+    };
     respond(visitor, async move |cluster| topic::list::list(cluster, wanted).await).await
 }
 
@@ -134,7 +140,14 @@ async fn settings(visitor: Visitor, Query(Topic { topic }): Query<Topic>) -> Api
 }
 
 async fn last_change(visitor: Visitor, Query(of): Query<Partition>) -> ApiResult {
-    respond(visitor, async move |cluster| why::from_broker(cluster, &of.topic, of.partition).await).await
+    // The admin token alone does not open the history, which names users.
+    let sees_history = visitor.user.is_some() || !visitor.broker.broker_config().is_secured();
+    respond(visitor, async move |cluster| {
+        let mut report = why::from_broker(cluster, &of.topic, of.partition).await?;
+        report.audit.retain(|_| sees_history);
+        Ok(report)
+    })
+    .await
 }
 
 async fn one_group(visitor: Visitor, Query(Group { group }): Query<Group>) -> ApiResult {

@@ -14,9 +14,9 @@ pub const API_KEY_END: usize = 93;
 /// per core, up to 16 cores each have their own copy.
 const SHARDS: usize = 16;
 
-/// Upper limits of the duration buckets in nanoseconds: 50 us to 10 s. A last bucket without a limit contains
+/// Upper limits of the duration buckets in nanoseconds: 50 us to 60 s. A last bucket without a limit contains
 /// longer durations.
-pub(super) const BUCKET_BOUNDS_NS: [u64; 17] = [
+pub(super) const BUCKET_BOUNDS_NS: [u64; 19] = [
     50_000,
     100_000,
     250_000,
@@ -34,6 +34,8 @@ pub(super) const BUCKET_BOUNDS_NS: [u64; 17] = [
     2_500_000_000,
     5_000_000_000,
     10_000_000_000,
+    30_000_000_000,
+    60_000_000_000,
 ];
 
 enumeration! {
@@ -51,6 +53,9 @@ enumeration! {
         FollowerFetchedBytes,
     }
 }
+
+/// The parts of the time of a Produce request, as the label `phase` names them.
+pub const PRODUCE_PHASES: [&str; 3] = ["append", "followers", "throttle"];
 
 /// A histogram of durations.
 #[derive(Debug)]
@@ -101,11 +106,16 @@ impl DurationTotals {
 pub(super) struct CounterShard {
     /// Requests by API key. The last entry is for unknown keys.
     pub(super) requests: [Durations; API_KEY_END + 1],
+    pub(super) produce_phases: [Durations; PRODUCE_PHASES.len()],
     pub(super) flows: [AtomicU64; Flow::ALL.len()],
 }
 
 static COUNTER_SHARDS: [CounterShard; SHARDS] = [const {
-    CounterShard { requests: [const { Durations::new() }; _], flows: [const { AtomicU64::new(0) }; _] }
+    CounterShard {
+        requests: [const { Durations::new() }; _],
+        produce_phases: [const { Durations::new() }; _],
+        flows: [const { AtomicU64::new(0) }; _],
+    }
 }; _];
 static THREADS: AtomicUsize = AtomicUsize::new(0);
 
@@ -139,13 +149,13 @@ mod tests {
         let durations = Durations::new();
         durations.observe(Duration::from_micros(50));
         durations.observe(Duration::from_micros(51));
-        durations.observe(Duration::from_secs(11));
+        durations.observe(Duration::from_secs(61));
         let mut totals = DurationTotals::default();
         totals.add(&durations);
         assert_eq!(totals.buckets[0], 1);
         assert_eq!(totals.buckets[1], 1);
         assert_eq!(totals.buckets[BUCKET_BOUNDS_NS.len()], 1);
         assert_eq!(totals.count(), 3);
-        assert_eq!(totals.sum_ns, 11_000_101_000);
+        assert_eq!(totals.sum_ns, 61_000_101_000);
     }
 }

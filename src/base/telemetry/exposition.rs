@@ -9,17 +9,30 @@ use prometheus_client::encoding::{DescriptorEncoder, MetricEncoder, NoLabelSet};
 use prometheus_client::metrics::MetricType;
 use prometheus_client::registry::Registry;
 
-use super::counters::{API_KEY_END, BUCKET_BOUNDS_NS, DurationTotals, Flow, all_shards, total};
+use super::counters::{
+    API_KEY_END, BUCKET_BOUNDS_NS, CounterShard, DurationTotals, Durations, Flow, PRODUCE_PHASES, all_shards,
+    total,
+};
 use super::kafka_names::{kafka_label, kafka_name};
 use super::metrics::{errors_seen, scrape_functions};
 use super::process::{self, Usage};
 
-/// All metrics as text, in the requested format. `api_name` returns Kafka's name for an API key.
+/// Kafka's names for the numbers of its protocol, which this crate does not know.
+#[derive(Debug, Clone, Copy)]
+pub struct KafkaNames {
+    /// Returns the name of an API key, such as `Produce`.
+    pub api: fn(i16) -> &'static str,
+    /// Returns the name of an error code, such as `NOT_ENOUGH_REPLICAS`.
+    pub error: fn(i16) -> &'static str,
+}
+
+/// All metrics as text, in the requested format. The metrics that name users are included only if
+/// `shows_users`.
 ///
 /// Fails only if a function of [`super::metrics::on_scrape`] used an invalid label.
-pub fn render(format: Format, api_name: fn(i16) -> &'static str) -> Result<String, fmt::Error> {
+pub fn render(format: Format, names: KafkaNames, shows_users: bool) -> Result<String, fmt::Error> {
     let mut registry = Registry::default();
-    registry.register_collector(Box::new(MetricsCollector { api_name }));
+    registry.register_collector(Box::new(MetricsCollector { names, shows_users }));
     let mut text = String::with_capacity(16 << 10);
     prometheus_client::encoding::text::encode(&mut text, &registry)?;
     Ok(match format {
@@ -76,6 +89,8 @@ fn as_prometheus_text(text: &str) -> String {
 /// Writes metrics during one scrape: see [`report`].
 pub struct Scrape<'a> {
     encoder: DescriptorEncoder<'a>,
+    /// Whether the reader may see the names of users.
+    pub shows_users: bool,
     /// Names of the written metrics: a duplicate would make the whole text invalid.
     written: BTreeSet<String>,
     failed: Result<(), fmt::Error>,
@@ -182,13 +197,16 @@ pub use report;
 
 #[derive(Debug)]
 struct MetricsCollector {
-    api_name: fn(i16) -> &'static str,
+    names: KafkaNames,
+    shows_users: bool,
 }
 
 impl Collector for MetricsCollector {
     fn encode(&self, encoder: DescriptorEncoder<'_>) -> Result<(), fmt::Error> {
-        let mut scrape = Scrape { encoder, written: BTreeSet::new(), failed: Ok(()) };
-        requests(&mut scrape, self.api_name);
+        let mut scrape =
+            Scrape { encoder, shows_users: self.shows_users, written: BTreeSet::new(), failed: Ok(()) };
+        requests(&mut scrape, self.names);
+        errors(&mut scrape, self.names);
         traffic(&mut scrape);
         super::events::write(&mut scrape);
         own_process(&mut scrape);
@@ -203,23 +221,43 @@ fn seconds(nanoseconds: u64) -> f64 {
     nanoseconds as f64 / 1e9
 }
 
-fn requests(scrape: &mut Scrape<'_>, api_name: fn(i16) -> &'static str) {
-    let durations = (0..=API_KEY_END).filter_map(|index| {
-        let mut totals = DurationTotals::default();
-        all_shards().iter().filter_map(|shard| shard.requests.get(index)).for_each(|one| totals.add(one));
-        let api = api_name(i16::try_from(index).unwrap_or(-1));
-        (totals.count() > 0).then_some(([("api", api)], totals))
+/// Adds up the copies of one histogram. Returns `None` if it is empty.
+fn durations(of: impl Fn(&CounterShard) -> Option<&Durations>) -> Option<DurationTotals> {
+    let mut totals = DurationTotals::default();
+    all_shards().iter().filter_map(of).for_each(|one| totals.add(one));
+    (totals.count() > 0).then_some(totals)
+}
+
+fn requests(scrape: &mut Scrape<'_>, names: KafkaNames) {
+    let of_apis = (0..=API_KEY_END).filter_map(|index| {
+        let api = (names.api)(i16::try_from(index).unwrap_or(-1));
+        Some(([("api", api)], durations(|shard| shard.requests.get(index))?))
     });
-    let errors: Vec<(&str, String, u64)> =
-        errors_seen().map(|(key, code, count)| (api_name(key), code.to_string(), count)).collect();
-    let errors = errors.iter().map(|(api, code, count)| ([("api", *api), ("error", code)], *count as f64));
+    let of_phases = PRODUCE_PHASES.into_iter().enumerate().filter_map(|(index, phase)| {
+        Some(([("phase", phase)], durations(|shard| shard.produce_phases.get(index))?))
+    });
     report! { scrape =>
         /// Time from a request's last byte until its response is ready
         /// (kafka.network:type=RequestMetrics,name=TotalTimeMs); its count is RequestsPerSec
-        histogram ketcd_server_request_duration_seconds each durations;
+        histogram ketcd_server_request_duration_seconds each of_apis;
+        /// Time that a Produce request takes to append, to wait for followers, and under a quota afterwards
+        histogram ketcd_server_produce_phase_seconds each of_phases;
+    }
+}
+
+fn errors(scrape: &mut Scrape<'_>, names: KafkaNames) {
+    let seen: Vec<_> = errors_seen().map(|(key, code, count)| (key, code, code.to_string(), count)).collect();
+    let by_code = seen
+        .iter()
+        .map(|(key, _, code, count)| ([("api", (names.api)(*key)), ("error", code)], *count as f64));
+    let by_name = seen.iter().map(|(key, code, _, count)| {
+        ([("request", (names.api)(*key)), ("error", (names.error)(*code))], *count as f64)
+    });
+    report! { scrape =>
         /// Errors in responses by API and Kafka error code
-        /// (kafka.network:type=RequestMetrics,name=ErrorsPerSec)
-        counter ketcd_server_request_errors each errors;
+        counter ketcd_server_request_errors each by_code;
+        /// Errors in responses by API and Kafka's name of the error
+        counter kafka_network_requestmetrics_errors each by_name;
     }
 }
 
@@ -275,7 +313,8 @@ mod tests {
     use super::*;
 
     fn rendered(format: Format) -> String {
-        render(format, |key| if key == 3 { "Metadata" } else { "Unknown" }).unwrap()
+        let api = |key| if key == 3 { "Metadata" } else { "Unknown" };
+        render(format, KafkaNames { api, error: |_| "NOT_CONTROLLER" }, true).unwrap()
     }
 
     #[test]
@@ -294,6 +333,9 @@ mod tests {
             open.contains("ketcd_server_request_errors_total{api=\"Metadata\",error=\"41\"} 1"),
             "{open}"
         );
+        let as_in_kafka =
+            r#"kafka_network_requestmetrics_errors_total{request="Metadata",error="NOT_CONTROLLER"} 1"#;
+        assert!(open.contains(as_in_kafka), "{open}");
         assert!(open.ends_with("# EOF\n"));
         let old = rendered(Format::Prometheus);
         assert!(old.contains("# TYPE ketcd_server_received_bytes_total counter\n"), "{old}");

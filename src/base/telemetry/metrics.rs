@@ -8,10 +8,10 @@ use std::time::Duration;
 
 use parking_lot::Mutex;
 
-use super::counters::{API_KEY_END, shard};
+use super::counters::{API_KEY_END, PRODUCE_PHASES, shard};
 pub use super::counters::{Flow, total};
 pub use super::exposition::report;
-pub use super::exposition::{Sample, Scrape, render};
+pub use super::exposition::{KafkaNames, Sample, Scrape, render};
 
 /// Kafka's error codes are from -1 to below this number.
 const ERROR_CODE_END: usize = 160;
@@ -29,6 +29,12 @@ pub fn request_done(key: i16, elapsed: Duration) {
     if let Some(durations) = shard().requests.get(api_index(key)) {
         durations.observe(elapsed);
     }
+}
+
+/// The response to a Produce request is ready. The request has taken these times to append its records and
+/// to wait for the followers, and its client must then pause for the third time.
+pub fn produce_done(times: [Duration; PRODUCE_PHASES.len()]) {
+    shard().produce_phases.iter().zip(times).for_each(|(durations, time)| durations.observe(time));
 }
 
 /// The response to a request of the API `key` contained the Kafka error `code`, for the whole request or a

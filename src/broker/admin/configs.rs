@@ -5,19 +5,18 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
-use ketcd_base::types::{BrokerId, words};
+use ketcd_base::types::BrokerId;
 use ketcd_config::value::is_true;
 use ketcd_config::{
     AlterError, AlterOp, CORDONED_LOG_DIRS, Change, Config, DEAD_LETTER_TOPIC, DeadLetterTopic, Owner,
     validate_change,
 };
 use ketcd_metadata::image::{ClusterImage, ConfigEntity};
-use ketcd_metadata::keys::Applied;
 use ketcd_protocol::error::ErrorCode;
 
-use super::Admin;
 use super::leaving::{LEAVING, check_leaving, is_leaving};
 use super::topics::{check_tiering, not_found};
+use super::{Admin, limits};
 use crate::context::dynamic;
 use crate::errors::ApiError;
 
@@ -43,16 +42,6 @@ fn invalid(entity: &ConfigEntity, error: AlterError) -> ApiError {
 }
 
 impl ConfigChange {
-    /// The description for the audit trail: entity and keys. Without values, because they may be secrets.
-    fn description(&self, entity: &ConfigEntity) -> String {
-        if matches!(entity, ConfigEntity::Applied(_)) {
-            return format!("changed {} of {entity}", words::count(self.keys.len(), "key"));
-        }
-        let keys: Vec<&str> = self.keys.iter().map(|key| key.name.as_str()).collect();
-        let how = if self.replace { "replaced" } else { "changed" };
-        format!("{how} configuration of {entity}: {}", keys.join(", "))
-    }
-
     /// The entity's configuration after the change.
     fn apply(
         &self,
@@ -148,24 +137,21 @@ impl Admin {
         if let ConfigEntity::Topic(name) = &entity {
             check_tiering(&image, name, &altered)?;
         }
+        limits::check_settings(&config, &image, &dynamic(&image, me), &entity, [current, &altered])?;
         if validate_only || altered == *current {
             return Ok(());
         }
         let changes_cordons = entity == ConfigEntity::Broker(me)
             && altered.get(CORDONED_LOG_DIRS) != current.get(CORDONED_LOG_DIRS);
         let same = entity.clone();
-        // `ketcd apply` writes a claim for each object. Auditing the claims would push the actual changes out
-        // of the audit trail.
-        let is_claim = matches!(&entity, ConfigEntity::Applied(Applied::Claims { .. }));
-        let what = (!is_claim).then(|| change.description(&entity));
         // Runs again if another client changed the entity meanwhile.
         let again = move |current: &BTreeMap<String, String>| {
-            change.apply(&config, &image, me, &same, current).map_err(|error| invalid(&same, error))
+            let altered =
+                change.apply(&config, &image, me, &same, current).map_err(|error| invalid(&same, error))?;
+            limits::check_settings(&config, &image, &dynamic(&image, me), &same, [current, &altered])?;
+            Ok(altered)
         };
-        let revision = self.cx.metadata.alter_config(entity, again).await?;
-        if let Some(what) = what {
-            self.cx.audit(who, what, revision);
-        }
+        let revision = self.cx.change_settings(entity, again, who).await?;
         self.cx.wait_until_applied(revision, APPLY_TIMEOUT).await?;
         if changes_cordons {
             self.cx.wait_until_cordons_are_registered().await;

@@ -11,6 +11,7 @@ pub mod delete_topics;
 pub mod elect_leaders;
 pub mod initial_topics;
 pub mod leaving;
+pub mod limits;
 pub mod reassignments;
 mod refusals;
 pub mod topics;
@@ -36,6 +37,8 @@ pub struct Admin {
     tiering: Arc<Tiering>,
     collisions: Collisions,
     replica_limit: ReplicaLimit,
+    /// Held while partitions are added under a limit of partitions.
+    limited_creations: tokio::sync::Mutex<()>,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
     pub mirror_names: MirrorNames,
@@ -51,6 +54,7 @@ impl Admin {
         let folders_ignore_case = cx.broker_config().log_dirs.iter().any(|directory| ignores_case(directory));
         Arc::new(Self {
             replica_limit: ReplicaLimit::new(Arc::clone(&cx)),
+            limited_creations: tokio::sync::Mutex::default(),
             cx,
             strays,
             restore,

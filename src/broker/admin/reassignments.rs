@@ -83,6 +83,7 @@ impl Admin {
             );
             return Err(ApiError::new(ErrorCode::InvalidReplicationFactor, message));
         }
+        Self::check_limits_of_replicas(image, &topic.name, Some(now), target.len())?;
         Ok(reassignment::begin(image.at(topic.id, request.partition), target, min)?)
     }
 }

@@ -101,10 +101,7 @@ impl Auth {
         + 'static,
         who: &str,
     ) -> Result<(), ApiError> {
-        let what = format!("changed quotas of {entity}");
-        let revision = self.cx.metadata.alter_config(ConfigEntity::Quota(entity), change).await?;
-        self.cx.audit(who, what, revision);
-        Ok(())
+        self.cx.change_settings(ConfigEntity::Quota(entity), change, who).await.map(drop)
     }
 
     /// Whether the quota for connections admits a new one from this address.

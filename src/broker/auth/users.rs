@@ -110,8 +110,10 @@ impl Auth {
         let change = move |current: &Entries| changed(current, &changes);
         let entity = ConfigEntity::User(user.to_owned());
         let revision = self.cx.metadata.alter_config(entity.clone(), change).await?;
-        self.cx.audit(who, format!("changed credentials of user {user}"), revision);
-        if !self.cx.image().config(&entity).is_some_and(|entries| has_credential(entries)) {
+        if self.cx.image().config(&entity).is_some_and(|entries| has_credential(entries)) {
+            self.cx.audit(who, format!("changed credentials of user {user}"), revision);
+        } else {
+            self.cx.audit(who, format!("deleted user {user}"), revision);
             self.forget_owner(&subject::user(user)).await;
         }
         Ok(())

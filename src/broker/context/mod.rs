@@ -5,7 +5,9 @@ pub mod health;
 pub(super) mod image_updates;
 pub mod links;
 pub mod partitions;
+pub mod prefix_sizes;
 pub mod recovering_logs;
+pub mod setting_changes;
 pub(super) mod settings_check;
 
 use std::collections::BTreeMap;
@@ -32,6 +34,7 @@ use self::clocks::OtherClocks;
 use self::health::Health;
 use self::links::Links;
 use self::partitions::Partitions;
+use self::prefix_sizes::PrefixSizes;
 use self::recovering_logs::RecoveringLogs;
 use super::errors::ApiError;
 
@@ -46,6 +49,7 @@ pub struct BrokerContext {
     pub metadata: Metadata,
     pub log_dirs: Arc<LogDirs>,
     pub partitions: Partitions,
+    pub prefix_sizes: PrefixSizes,
     pub recovering_logs: RecoveringLogs,
     pub clock: Clock,
     other_clocks: OtherClocks,
@@ -75,6 +79,7 @@ impl BrokerContext {
             metadata,
             log_dirs,
             partitions: Partitions::default(),
+            prefix_sizes: PrefixSizes::default(),
             recovering_logs: RecoveringLogs::default(),
             clock,
             other_clocks: OtherClocks::default(),

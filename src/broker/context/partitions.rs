@@ -104,6 +104,19 @@ impl Partitions {
         self.0.load().by_name.values().cloned().collect()
     }
 
+    /// The partitions of the topics whose names begin with `prefix`.
+    pub fn under(&self, prefix: &TopicName) -> Vec<Arc<Partition>> {
+        let table = self.table();
+        let topics = table.by_name.range(prefix.clone()..);
+        let topics = topics.take_while(|(name, _)| name.as_str().starts_with(prefix.as_str()));
+        topics.flat_map(|(_, topic)| topic.partitions().cloned()).collect()
+    }
+
+    /// Adds up the logs of the topics whose names begin with `prefix`.
+    pub fn size_bytes_under(&self, prefix: &TopicName) -> u64 {
+        self.under(prefix).iter().map(|partition| partition.log().size_bytes()).sum()
+    }
+
     /// The partitions of all topics, in no order.
     pub fn all(&self) -> Vec<Arc<Partition>> {
         self.0.load().by_id.values().flat_map(|topic| topic.partitions().cloned()).collect()

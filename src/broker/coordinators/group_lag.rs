@@ -6,6 +6,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
+use std::time::Duration;
 
 use arc_swap::ArcSwap;
 use foldhash::{HashMap, HashSet};
@@ -18,6 +19,7 @@ use ketcd_coordinator::share::progress::Progress;
 use ketcd_replication::election;
 
 use super::Coordinators;
+use super::lag_age::SeenEnds;
 use super::lag_series::GroupSummary;
 use crate::peers::{BrokerRequest, RESPONSE_TIMEOUT};
 
@@ -26,9 +28,10 @@ pub const OFFSETS_MAX: usize = 10_000;
 /// Most offsets that a scrape reads before it lets the requests of their shard go on.
 const OFFSETS_UNDER_LOCK: usize = 128;
 
-/// Ranges that the leaders returned at the last scrape, by topic and partition.
+/// Ranges that the leaders returned at the last scrape, by topic and partition, and the ends that they
+/// returned before.
 #[derive(Debug, Default)]
-pub(crate) struct ScrapedRanges(ArcSwap<HashMap<(Name, i32), Range>>);
+pub(crate) struct ScrapedRanges(ArcSwap<HashMap<(Name, i32), (Range, SeenEnds)>>);
 
 /// A committed offset, or the start offset of a share group.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -65,6 +68,10 @@ pub struct GroupMetrics {
     pub states: BTreeMap<(GroupKind, GroupState), usize>,
     /// The lag of each group, in all partitions whose range is known.
     pub lags: BTreeMap<Name, i64>,
+    /// How long the oldest record in the lag of each group has waited at least.
+    pub waited: BTreeMap<Name, Duration>,
+    /// The number of rebalances of each group that has had one on this broker.
+    pub rebalances: BTreeMap<Name, u64>,
     /// Their committed offsets, at most [`OFFSETS_MAX`]. `lag_series` chooses them if there are more.
     pub committed: Vec<Committed>,
     /// Some committed offsets were left out.
@@ -92,6 +99,7 @@ impl Coordinators {
         let mut numbers = GroupMetrics::default();
         let mut with_members = HashSet::default();
         self.group.inspect(|shard| {
+            numbers.rebalances.extend(shard.rebalance_counts());
             for group in shard.listed() {
                 *numbers.states.entry((group.kind, group.state)).or_default() += 1;
                 if group.state != GroupState::Empty {
@@ -102,9 +110,16 @@ impl Coordinators {
 
         let ranges = self.scraped_ranges.0.load_full();
         let with_range = |committed: Committed| {
-            let range = ranges.get(&(committed.topic.clone(), committed.partition)).copied();
+            let range = ranges.get(&(committed.topic.clone(), committed.partition)).map(|(range, _)| *range);
             let range = range.or_else(|| self.own_range(&committed.topic, committed.partition));
             Committed { range, ..committed }
+        };
+
+        let now = self.cx.clock.moment();
+        let waited = |committed: &Committed| {
+            let (range, ends) = ranges.get(&(committed.topic.clone(), committed.partition))?;
+            let since = ends.since(committed.offset.max(range.start)).filter(|_| committed.lag() > Some(0));
+            Some(since.map_or(Duration::ZERO, |since| now - since))
         };
 
         let mut groups = BTreeMap::new();
@@ -116,7 +131,12 @@ impl Coordinators {
             });
             group.offsets += 1;
             group.committed_ms = group.committed_ms.max(committed_ms);
-            numbers.add(with_range(committed));
+            let committed = with_range(committed);
+            if let Some(waited) = waited(&committed) {
+                let longest = numbers.waited.entry(committed.group.clone()).or_default();
+                *longest = waited.max(*longest);
+            }
+            numbers.add(committed);
         });
 
         if numbers.cut {
@@ -188,11 +208,15 @@ impl Coordinators {
         let returned = self.ranges(&wanted).await;
 
         let earlier = self.scraped_ranges.0.load_full();
+        let now = self.cx.clock.moment();
         let ranges = wanted.iter().filter_map(|partition| {
             let key = (Name::from(partition.0.as_str()), partition.1);
             // A leader that did not respond has at least the records of its earlier range.
-            let range = *returned.get(partition).or_else(|| earlier.get(&key))?;
-            Some((key, range))
+            let (earlier_range, ends) = earlier.get(&key).cloned().unzip();
+            let range = returned.get(partition).copied().or(earlier_range)?;
+            let mut ends = ends.unwrap_or_default();
+            ends.note(range.end, now);
+            Some((key, (range, ends)))
         });
         self.scraped_ranges.0.store(Arc::new(ranges.collect()));
     }

@@ -3,7 +3,9 @@
 
 pub mod group_lag;
 pub mod internal_topics;
+mod lag_age;
 mod lag_series;
+pub mod resets;
 mod restored_offsets;
 
 use std::collections::BTreeMap;

@@ -1,5 +1,6 @@
 //! What a broker reports about itself to operators.
 
+pub mod history;
 pub mod problems;
 mod removals;
 pub mod status;

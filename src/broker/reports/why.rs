@@ -4,24 +4,15 @@
 
 use jiff::Timestamp;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Millis};
-use ketcd_client::reports::{AuditEntry, PartitionReport, ReplicaReport};
+use ketcd_client::reports::{PartitionReport, ReplicaReport};
 use ketcd_metadata::image::{ClusterImage, PartitionImage, ReplicaData, ReplicaEntry, TopicImage};
 use ketcd_metadata::keys::AuditValue;
 use ketcd_replication::{election, members};
 
+use super::history::{is_about, shown};
+
 /// Maximum number of entries from the audit trail.
-const AUDIT_MAX: usize = 10;
-/// What stands before the word "topic" in the entries about one.
-const DONE_TO_TOPICS: [&str; 8] = [
-    "created",
-    "brought back",
-    "raised",
-    "deleted",
-    "changed configuration of",
-    "replaced configuration of",
-    "created ACLs of",
-    "deleted ACLs of",
-];
+pub const AUDIT_MAX: usize = 10;
 
 pub fn report(
     image: &ClusterImage,
@@ -33,7 +24,7 @@ pub fn report(
     let partition = i32::try_from(index).unwrap_or(i32::MAX);
     let ids = |ids: &[BrokerId]| ids.iter().map(|id| id.get()).collect();
     let replicas = state.replicas.iter().map(|id| replica(image, state, *id)).collect();
-    let about = audit.iter().rev().filter(|entry| is_about(entry, topic.name.as_str(), partition));
+    let about = audit.iter().rev().filter(|entry| is_about(entry, topic.name.as_str(), Some(partition)));
     PartitionReport {
         topic: topic.name.to_string(),
         topic_id: topic.id.to_string(),
@@ -48,7 +39,7 @@ pub fn report(
         last_known_leader: state.last_known_leader.map(BrokerId::get),
         recovering: state.recovering,
         replicas,
-        audit: about.take(AUDIT_MAX).map(audit_entry).collect(),
+        audit: about.take(AUDIT_MAX).map(shown).collect(),
         unclean_epoch: state.unclean_epoch.map(LeaderEpoch::get),
         removals: Vec::new(),
     }
@@ -63,7 +54,8 @@ fn last_change<'s>(image: &ClusterImage, topic: &TopicImage, state: &'s Partitio
     if state.why.is_empty() { "as the topic was created" } else { &state.why }
 }
 
-pub(super) fn time(at_ms: Millis) -> String {
+/// Formats a time for a report: in UTC, to the millisecond.
+pub fn time(at_ms: Millis) -> String {
     format!("{:.3}", Timestamp::from_millisecond(at_ms).unwrap_or_default())
 }
 
@@ -97,28 +89,5 @@ fn replica(image: &ClusterImage, state: &PartitionImage, id: BrokerId) -> Replic
         preferred: state.replicas.first() == Some(&id),
         entry_epoch: entry.map(|entry| entry.epoch.get()),
         broker_epoch: live.map(|live| live.epoch.get()),
-    }
-}
-
-/// Whether the audit entry is about the topic or this partition. Other names, of users for example, may be
-/// any text.
-pub fn is_about(entry: &AuditValue, topic: &str, partition: i32) -> bool {
-    if let Some(moves) = entry.what.strip_prefix("reassigned ") {
-        return moves.split(' ').any(|word| word == format!("{topic}-{partition}"));
-    }
-    let Some((done, rest)) = entry.what.split_once(" topic ").or_else(|| entry.what.split_once(" Topic "))
-    else {
-        return false;
-    };
-    DONE_TO_TOPICS.contains(&done) && rest.split([' ', ':']).next() == Some(topic)
-}
-
-fn audit_entry(entry: &AuditValue) -> AuditEntry {
-    AuditEntry {
-        at: time(entry.at_ms),
-        broker: entry.broker.get(),
-        who: entry.who.clone(),
-        what: entry.what.clone(),
-        revision: entry.revision,
     }
 }

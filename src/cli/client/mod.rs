@@ -2,6 +2,7 @@
 
 pub mod bootstrap;
 mod login;
+pub mod other_cluster;
 pub mod security;
 mod settings;
 

@@ -1,7 +1,9 @@
 //! `ketcd group describe`: groups of all types in one view.
 
+use ketcd_client::reports::Rebalance;
 use ketcd_operations::group::assignment;
 use ketcd_operations::group::members::{Group, describe_existing};
+use ketcd_operations::group::rebalances::last_rebalances;
 
 use crate::prelude::*;
 
@@ -24,10 +26,34 @@ pub struct DescribeArgs {
 pub async fn run(args: DescribeArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let mut groups = Vec::new();
-    for group in &args.groups {
-        groups.push(describe_existing(&mut cluster, group).await?);
+    for name in &args.groups {
+        let group = describe_existing(&mut cluster, name).await?;
+        groups.push(Described { rebalances: last_rebalances(&mut cluster, &group).await?, group });
     }
-    args.common.output.print(&groups, |format| Screen::pages(groups.iter().map(|group| page(group, format))))
+    let screen =
+        |it: &Described, format| page(&it.group, format) + rebalances(it.rebalances.as_deref(), format);
+    args.common
+        .output
+        .print(&groups, |format| Screen::pages(groups.iter().map(|group| screen(group, format))))
+}
+
+/// A group with its last rebalances, as `-o json` prints it.
+#[derive(Serialize)]
+struct Described {
+    #[serde(flatten)]
+    group: Group,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    rebalances: Option<Vec<Rebalance>>,
+}
+
+/// `-o plain` has only the rows of the members.
+fn rebalances(rebalances: Option<&[Rebalance]>, format: Format) -> Screen {
+    let Some(rebalances @ [_, ..]) = rebalances.filter(|_| format != Format::Plain) else {
+        return Screen::default();
+    };
+    let table = Table::new(&["REBALANCE", "REASON", "CAUSED BY", "CLIENT'S REASON"]);
+    Screen::line("")
+        + table.rows(rebalances, |it| json!([it.at, it.reason, it.member, it.client_reason])).render(format)
 }
 
 fn page(group: &Group, format: Format) -> Screen {

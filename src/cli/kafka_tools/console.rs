@@ -68,6 +68,8 @@ pub async fn produce(args: ProducerArgs) -> Outcome {
     until_topic_has_leader(&mut cluster, &args.topic, API_TIMEOUT).await?;
 
     let settings = Settings {
+        new_timestamps: false,
+        warn: |text| message!("warning: {text}"),
         topic: args.topic,
         headers: Vec::new(),
         partition: None,

@@ -11,7 +11,7 @@ use std::sync::OnceLock;
 use ketcd_mirror::clusters::{Clusters, at_source};
 use ketcd_mirror::selection::Selection;
 
-use crate::client::bootstrap::{Bootstrap, Source};
+use crate::client::other_cluster::OtherCluster;
 use crate::client::security::ClientSecurityArgs;
 use crate::prelude::*;
 
@@ -42,40 +42,17 @@ pub struct SourceArgs {
 }
 
 impl SourceArgs {
-    const fn is_given(&self) -> bool {
-        self.from.is_some() || self.from_config.is_some()
-    }
-
-    fn settings(&self) -> &ClientSecurityArgs {
-        self.settings.get_or_init(|| ClientSecurityArgs::new(self.from_config.clone()))
-    }
-
-    fn addresses(&self) -> Outcome<Vec<String>> {
-        let named = self.from.as_deref().map(|list| Bootstrap::of_kafka(list, Source::CommandLine));
-        let bootstrap = named.or(self.settings().bootstrap()?);
-        let addresses = bootstrap.map(|bootstrap| bootstrap.addresses()).transpose().map_err(at_source)?;
-        addresses.filter(|addresses| !addresses.is_empty()).ok_or_else(|| {
-            Error::invalid("the source is not named")
-                .help("add --from HOST:PORT, or --from-config with a file that has bootstrap.servers")
-        })
+    fn cluster(&self) -> OtherCluster<'_> {
+        let Self { from, from_config, settings } = self;
+        let (brokers, config) = (from.as_deref(), from_config.as_ref());
+        OtherCluster { role: "source", option: "from", brokers, config, settings, mark: at_source }
     }
 
     /// Connects to the source, and to the `target`.
     async fn connect(&self, target: &ConnectArgs) -> Outcome<Clusters> {
-        let addresses = self.addresses()?;
-        let security = self.settings().load().map_err(at_source)?;
+        let source = self.cluster().connection(target.timeout)?;
         let target = connect(target).await?;
-
-        let connected = async {
-            let mut source = Cluster::connect(security, addresses, target.timeout).await?;
-            // A listener that wants a login closes the connection only at this request.
-            source.brokers().await?;
-            Ok(source)
-        };
-        let source = connected.await.map_err(|error| {
-            at_source(error)
-                .help("--from names the source, and --from-config FILE has its TLS and SASL settings")
-        })?;
+        let source = source.await?;
         Clusters::new(source, target).await
     }
 }

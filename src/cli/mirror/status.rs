@@ -35,7 +35,8 @@ pub async fn run(args: StatusArgs) -> Outcome {
     }
 
     statuses.iter().flat_map(|status| &status.problems).chain(&uncopied).for_each(print_warning);
-    if !args.source.is_given() && !statuses.is_empty() && args.common.output.format == Format::Table {
+    if !args.source.cluster().is_given() && !statuses.is_empty() && args.common.output.format == Format::Table
+    {
         message!("add --from HOST:PORT to compare the mirrors with their source");
     }
     ended
@@ -49,7 +50,7 @@ pub(super) async fn read(
     topics: &[String],
 ) -> Outcome<(Status, Outcome)> {
     let mut ended = Ok(());
-    if source.is_given() {
+    if source.cluster().is_given() {
         let compared = async {
             let mut clusters = source.connect(target).await?;
             Ok((status::of_both(&mut clusters, topics).await?, clusters.target.gaps.check()))

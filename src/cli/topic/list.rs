@@ -13,11 +13,11 @@ use crate::prelude::*;
 Examples:
   ketcd topic list
   ketcd topic list --internal -o wide
-  ketcd topic list --records --size --rate --retention
+  ketcd topic list --records --size --rate --retention --last-written
   ketcd topic list -o json | jq -r '.[].name'")]
 pub struct ListArgs {
     /// List the deleted topics that can be undeleted instead
-    #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention", "records"])]
+    #[arg(long, conflicts_with_all = ["internal", "size", "rate", "retention", "records", "last_written"])]
     deleted: bool,
     #[command(flatten)]
     wanted: ListOptions,
@@ -39,6 +39,9 @@ pub struct ListOptions {
     /// Add the number of records; it is too high for topics with compaction or transactions
     #[arg(long)]
     pub records: bool,
+    /// Add when the topic was last written, by the timestamps of its records
+    #[arg(long)]
+    pub last_written: bool,
 }
 
 /// Runs the command.
@@ -47,11 +50,14 @@ pub async fn run(args: ListArgs) -> Outcome {
     if args.deleted {
         return undelete::list(&mut cluster, args.common.output).await;
     }
-    let ListOptions { internal, usage, retention, records } = args.wanted;
-    let topics = list(&mut cluster, ListQuery { internal, usage: usage.query(), retention, records }).await?;
+    let ListOptions { internal, usage, retention, records, last_written } = args.wanted;
+    let topics =
+        list(&mut cluster, ListQuery { internal, usage: usage.query(), retention, records, last_written })
+            .await?;
     let table = Table::new(&["NAME", "PARTITIONS", "REPLICAS", "HEALTH"]).wide(&["ID", "INTERNAL"]);
     let table = usage.columns(table).last(retention.then_some("RETENTION").as_slice());
     let table = table.last(records.then_some("RECORDS").as_slice());
+    let table = table.last(last_written.then_some("LAST WRITTEN").as_slice());
     let has_mirrors = topics.iter().any(|topic| topic.mirror.is_some());
     let table = table.last(has_mirrors.then_some("MIRROR OF").as_slice());
     let table = table.if_empty("no topics yet; create one: ketcd topic create NAME");
@@ -76,6 +82,9 @@ pub async fn run(args: ListArgs) -> Outcome {
             } else {
                 json!(count.records)
             });
+        }
+        if last_written && let Some(cells) = cells.as_array_mut() {
+            cells.push(json!(it.last_written));
         }
         if has_mirrors && let Some(cells) = cells.as_array_mut() {
             cells.push(json!(it.mirror.as_ref().map(|it| mirror::cell(it, args.common.output.format))));

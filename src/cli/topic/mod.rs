@@ -3,6 +3,7 @@
 
 pub mod alter;
 pub mod consume;
+pub mod copy;
 pub mod create;
 pub mod delete;
 pub mod describe;
@@ -45,6 +46,8 @@ commands! {
         Produce(produce::ProduceArgs) => produce::run,
         /// Read records
         Consume(consume::ConsumeArgs) => consume::run,
+        /// Copy a range of records to another topic, also in another cluster
+        Copy(copy::CopyArgs) => copy::run,
         /// Delete the records before an offset
         Trim(trim::TrimArgs) => trim::run,
     }

@@ -52,6 +52,9 @@ pub struct ProduceArgs {
     /// With -i json: write each record to the partition that its line names
     #[arg(long, requires = "input", conflicts_with = "partition")]
     keep_partitions: bool,
+    /// With -i json: give the records the present time instead of the timestamps in their lines
+    #[arg(long, requires = "input")]
+    new_timestamps: bool,
     /// Split each line at the first SEP into key and value
     #[arg(
         short = 'k',
@@ -211,6 +214,8 @@ impl ProduceArgs {
             acks: self.acks,
             batch_bytes: self.batch_bytes,
             idempotent: self.idempotent,
+            new_timestamps: self.new_timestamps,
+            warn: |text| message!("warning: {text}"),
         }
     }
 

@@ -6,7 +6,7 @@ use ketcd_base::types::{BrokerId, TopicId, TopicPartition};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 
-use super::{HolesQuestion, LinkProbe};
+use super::{ClientFilter, HistoryFilter, HolesQuestion, LinkProbe};
 
 /// A question that a broker answers: the name of an entry of DescribeConfigs, bound to the type `T` of its
 /// value and to the type `A` of its argument.
@@ -85,6 +85,8 @@ pub trait JsonArgument: Serialize + DeserializeOwned + Sync {}
 
 impl JsonArgument for usize {}
 impl JsonArgument for BrokerId {}
+impl JsonArgument for ClientFilter {}
+impl JsonArgument for HistoryFilter {}
 impl JsonArgument for LinkProbe {}
 impl JsonArgument for HolesQuestion {}
 impl JsonArgument for Vec<(TopicId, i32)> {}

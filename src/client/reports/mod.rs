@@ -5,15 +5,18 @@
 //! [`BrokerConn::report`](crate::BrokerConn::report), and `handlers/reports.rs` has the table of the answers.
 //! There are reports about:
 //!
-//! - a broker's problems, warnings, status and links to other brokers;
+//! - a broker's problems, warnings, status, clients and links to other brokers;
 //! - a broker's logs: how far they reach, which of them are strays or damaged, and their last removals of
 //!   records;
-//! - the cluster: the nodes of all brokers, the offline brokers that may get replicas, deleted topics, and
-//!   the plans of a rebalance or a drain;
+//! - the cluster: the nodes of all brokers, the offline brokers that may get replicas, deleted topics, its
+//!   history, its limits, and the plans of a rebalance or a drain;
+//! - a group: its last rebalances;
 //! - a topic: the state of its tiered partitions, whether it is a mirror, and why a partition has its leader.
 //!
-//! [`TIERS`], [`MIRROR`], [`PROMOTED`] and [`WHY`] are entries of a topic, and the other reports are entries
-//! of a broker. [`DAMAGED`] is both. Only [`PROBLEMS`] is returned without being requested by name.
+//! [`TIERS`], [`MIRROR`], [`PROMOTED`] and [`WHY`] are entries of a topic, [`REBALANCES`] is an entry of a
+//! group, [`HISTORY`] and [`LIMITS`] are entries of all brokers, and the other reports are entries of one
+//! broker. [`DAMAGED`] is an entry of both a topic and a
+//! broker. Only [`PROBLEMS`] is returned without being requested by name.
 //!
 //! The commands and the web UI read reports. Brokers read them from each other too, for example to elect
 //! leaders after a restore of etcd.
@@ -27,7 +30,10 @@
 //! know, and a broker omits an entry that it does not know. So give each new field a default, and expect that
 //! an entry may be missing. For any other change, add a new entry and keep serving the old entry.
 
+mod clients;
 mod entry;
+mod history;
+mod limits;
 mod problems;
 mod repairs;
 
@@ -40,7 +46,10 @@ use ketcd_base::types::{
 };
 use serde::{Deserialize, Serialize};
 
+pub use self::clients::{ClientFigures, ClientFilter, ClientIdentity, ClientList, ClientReport};
 pub use self::entry::{Argument, JsonArgument, Report};
+pub use self::history::{AuditEntry, History, HistoryFilter, Rebalance};
+pub use self::limits::LimitReport;
 pub use self::problems::{Message, Problem, ProblemKind, Severity};
 
 /// The broker's problems that are failures. A reader must expect kinds that it does not know.
@@ -53,6 +62,12 @@ pub const STATUS: Report<Status> = Report::new("ketcd.status");
 pub const NODES: Report<BTreeMap<i32, String>> = Report::new("ketcd.nodes");
 /// The brokers that are offline or shutting down, and that may get new replicas.
 pub const OFFLINE_BROKERS: Report<Vec<i32>> = Report::new("ketcd.offline.brokers");
+/// Its clients that the argument selects.
+pub const CLIENTS: Report<ClientList, ClientFilter> = Report::new("ketcd.clients.");
+/// The changes of the cluster that the argument selects.
+pub const HISTORY: Report<History, HistoryFilter> = Report::new("ketcd.history.");
+/// The limits of all prefixes, each with its use on this broker.
+pub const LIMITS: Report<Vec<LimitReport>> = Report::new("ketcd.limits");
 /// Its stray logs.
 pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
 /// The deleted topics that can be undeleted.
@@ -84,6 +99,8 @@ pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
 pub const PROMOTED: Report<bool> = Report::new("ketcd.mirror.promoted");
 /// Why a partition of a topic has its leader. The argument is its index.
 pub const WHY: Report<PartitionReport, usize> = Report::new("ketcd.why.");
+/// The last rebalances of a group, the oldest first. Only its coordinator knows them.
+pub const REBALANCES: Report<Vec<Rebalance>> = Report::new("ketcd.rebalances");
 
 /// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable
 /// records are deleted. The offset of such a request is [`UNREADABLE_OFFSET`]. In the response, the field has
@@ -424,13 +441,4 @@ pub struct ReplicaReport {
     pub entry_epoch: Option<i64>,
     /// The current broker epoch.
     pub broker_epoch: Option<i64>,
-}
-
-#[derive(Debug, Serialize, Deserialize)]
-pub struct AuditEntry {
-    pub at: String,
-    pub broker: i32,
-    pub who: String,
-    pub what: String,
-    pub revision: i64,
 }

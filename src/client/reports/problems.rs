@@ -135,6 +135,10 @@ enumeration! {
         NotCompacted => "not_compacted",
         /// A log has been due for compaction for as long as its `max.compaction.lag.ms`, or for an hour.
         CompactionBehind => "compaction_behind",
+        /// The topics of a prefix have used 80 % of their limit of bytes on this broker.
+        PrefixNearlyFull => "prefix_nearly_full",
+        /// The topics of a prefix are over their limit of bytes on this broker, which refuses writes to them.
+        PrefixFull => "prefix_full",
         /// Some committed records are lost: no replica has them any more.
         LostRecords => "lost_records",
         /// The whole log of a partition is missing on all of its replicas, so an unknown number of records is
@@ -252,6 +256,8 @@ impl ProblemKind {
             | Self::LeadershipsDrained
             | Self::ProducersMany
             | Self::CompactionBehind
+            | Self::PrefixNearlyFull
+            | Self::PrefixFull
             | Self::TokenKeysNotRead
             | Self::CertificateExpires
             | Self::CertificateNotReloaded

@@ -18,6 +18,7 @@ impl ProblemKind {
             Self::RecordsSetAside => "docs/failures.md#records-that-the-new-leader-lacks",
             Self::NotCompacted => "docs/failures.md#a-topic-is-not-compacted",
             Self::MirrorStopped => "docs/failures.md#a-mirror-has-stopped",
+            Self::PrefixNearlyFull | Self::PrefixFull => "docs/sharing.md#limit-the-bytes",
             Self::CompactionBehind => "docs/failures.md#compaction-falls-behind",
             Self::ReplicasNotFetched | Self::FollowersStalled | Self::FollowersSlow => {
                 "docs/failures.md#partitions-are-under-replicated"

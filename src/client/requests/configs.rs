@@ -15,6 +15,8 @@ use crate::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, de
 
 /// The type of [`Resource::Applied`] on the wire. Kafka's types are powers of two.
 pub const RESOURCE_APPLIED: i8 = 99;
+/// The type of [`Resource::Limits`] on the wire.
+pub const RESOURCE_LIMITS: i8 = 97;
 /// Resources in one DescribeConfigs request.
 const DESCRIBE_BATCH: usize = 1_000;
 /// Resources in one IncrementalAlterConfigs request.
@@ -32,6 +34,8 @@ pub enum Resource {
     BrokerLoggers(i32),
     /// Only in ketcd: the keys and values that `ketcd apply` stores under this name.
     Applied(String),
+    /// Only in ketcd: the limits of a prefix of topic names. The report `LIMITS` describes them.
+    Limits(String),
 }
 
 impl Resource {
@@ -43,12 +47,13 @@ impl Resource {
             Self::BrokerLoggers(_) => 8,
             Self::Group(_) => 32,
             Self::Applied(_) => RESOURCE_APPLIED,
+            Self::Limits(_) => RESOURCE_LIMITS,
         }
     }
 
     fn name(&self) -> String {
         match self {
-            Self::Topic(name) | Self::Group(name) | Self::Applied(name) => name.clone(),
+            Self::Topic(name) | Self::Group(name) | Self::Applied(name) | Self::Limits(name) => name.clone(),
             Self::Broker(id) | Self::BrokerLoggers(id) => id.to_string(),
             Self::AllBrokers => String::new(),
         }
@@ -86,7 +91,7 @@ impl Resource {
             Self::Topic(_) => TOPIC_KEYS.get(name),
             Self::Group(_) => GROUP_KEYS.get(name),
             Self::Broker(_) | Self::AllBrokers => BROKER_KEYS.get(name),
-            Self::BrokerLoggers(_) | Self::Applied(_) => None,
+            Self::BrokerLoggers(_) | Self::Applied(_) | Self::Limits(_) => None,
         }
     }
 
@@ -107,6 +112,7 @@ impl fmt::Display for Resource {
             Self::Broker(id) => write!(f, "broker {id}"),
             Self::AllBrokers => write!(f, "all brokers"),
             Self::BrokerLoggers(id) => write!(f, "the loggers of broker {id}"),
+            Self::Limits(prefix) => write!(f, "the limits of prefix {prefix:?}"),
             Self::Applied(owner) => write!(f, "what was applied for {owner:?}"),
         }
     }

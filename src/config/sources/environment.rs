@@ -251,7 +251,8 @@ fn name_of(rest: &str) -> String {
     name.replace("___", "-").replace("__", "\0").replace('_', ".").replace('\0', "_")
 }
 
-fn key_of(name: &str) -> Option<&'static Key> {
+/// Returns the broker key of this name, which may have the prefix of a listener.
+pub fn key_of(name: &str) -> Option<&'static Key> {
     BROKER_KEYS.get(name).or_else(|| key_of_listener(name))
 }
 

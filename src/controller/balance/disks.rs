@@ -74,7 +74,9 @@ impl Draft<'_> {
 
         self.replace(index, to, from);
         let ideal = self.excess_bytes(from, to);
-        step.index = self.closer_in_size(from, to, ideal, self.size_of(index)).unwrap_or(index);
+        let may_move = |other| self.is_within_share(other, to) && self.may_move(other, from, to);
+        step.index =
+            self.nearest_in_size(from, ideal, self.size_of(index).abs_diff(ideal), may_move).unwrap_or(index);
         self.replace(step.index, from, to);
     }
 
@@ -111,16 +113,34 @@ impl Draft<'_> {
             return None;
         }
 
-        let mut of_empty = self.contents.get(&empty)?.by_size.iter();
-        let (small_bytes, small) = *of_empty.find(|(_, index)| self.is_valid_move(*index, empty, full))?;
+        // The smallest replica that `full` may take is the best. Beyond its share of that topic, it can still
+        // exchange it for another replica of the same topic.
+        let of_empty = self.contents.get(&empty)?.by_size.iter().map(|(_, index)| *index);
+        let mut returnable = of_empty.filter(|index| self.is_valid_move(*index, empty, full));
+        let smallest = returnable.next()?;
+        self.exchange_for_small(full, empty, smallest).or_else(|| {
+            let next = returnable.find(|index| self.is_within_share(*index, full))?;
+            self.exchange_for_small(full, empty, next).filter(|_| !self.is_within_share(smallest, full))
+        })
+    }
+
+    /// Finds the replica that `full` gives to `empty` in exchange for the partition at `small`.
+    fn exchange_for_small(&self, full: BrokerId, empty: BrokerId, small: usize) -> Option<(usize, usize)> {
+        let small_bytes = self.size_of(small);
+        let is_beyond_limit = self.members.get(&full)?.room_bytes == 0;
         // A disk beyond its limit may give without taking. For any other one, the next plan could move the
         // same replica back.
-        if !self.has_room(full, small_bytes) && self.members.get(&full)?.room_bytes > 0 {
+        if !self.has_room(full, small_bytes) && !is_beyond_limit {
             return None;
         }
 
         let excess = self.excess_bytes(full, empty);
-        let large = self.closer_in_size(full, empty, small_bytes + excess, small_bytes)?;
+        let keeps_shares = |large| {
+            self.topic_of(large) == self.topic_of(small)
+                || (self.is_within_share(large, empty) && self.is_within_share(small, full))
+        };
+        let may_move = |large| (is_beyond_limit || keeps_shares(large)) && self.may_move(large, full, empty);
+        let large = self.nearest_in_size(full, small_bytes + excess, excess, may_move)?;
 
         // Neither a copy that gains little for its size is worth it, nor one that the disks would not notice.
         let large_bytes = self.size_of(large);
@@ -128,11 +148,18 @@ impl Draft<'_> {
         (gain > large_bytes / 5 && gain > excess / 10_000).then_some((large, small))
     }
 
-    /// The partition that may move and whose size is closest to `ideal`, if it is closer than `present`.
-    fn closer_in_size(&self, from: BrokerId, to: BrokerId, ideal: u64, present: u64) -> Option<usize> {
+    /// Returns the partition on the broker `from` that `is_candidate` accepts and whose size is nearest to
+    /// `ideal`, if it differs from that by less than `distance`.
+    pub(super) fn nearest_in_size(
+        &self,
+        from: BrokerId,
+        ideal: u64,
+        distance: u64,
+        is_candidate: impl Fn(usize) -> bool,
+    ) -> Option<usize> {
         let by_size = &self.contents.get(&from)?.by_size;
-        let is_closer = |(size, _): &&(u64, usize)| size.abs_diff(ideal) < present.abs_diff(ideal);
-        let may_move = |(_, index): &&(u64, usize)| self.may_move(*index, from, to);
+        let is_closer = |(size, _): &&(u64, usize)| size.abs_diff(ideal) < distance;
+        let may_move = |(_, index): &&(u64, usize)| is_candidate(*index);
 
         let smaller = by_size.range(..(ideal, 0)).rev().take_while(is_closer).find(may_move);
         let larger = by_size.range((ideal, 0)..).take_while(is_closer).find(may_move);

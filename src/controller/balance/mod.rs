@@ -1,9 +1,10 @@
 //! Computes reassignments that balance replicas and leaders over the brokers. This module does no I/O.
 //!
 //! The steps, in order: move replicas away from brokers that leave, spread partitions over as many racks and
-//! then nodes as possible, even out the number of replicas, then their bytes, then the number of preferred
-//! leaders. Each step uses only the current assignment, so a plan can be applied a few moves at a time and
-//! computed again in between. This terminates, because no move undoes what an earlier step has gained.
+//! then nodes as possible, even out the number of replicas, then spread each topic, then even out the bytes,
+//! and then the preferred leaders, in total and of each topic. Each step uses only the current assignment, so
+//! a plan can be applied a few moves at a time and computed again in between. This terminates, because no
+//! move undoes what an earlier step has gained.
 //!
 //! No step gives a broker more than it has room for. A replica that leaves makes no room, because it is
 //! removed last (rule U4).
@@ -13,6 +14,7 @@ mod disks;
 mod leaders;
 #[cfg(test)]
 mod tests;
+mod topics;
 
 use std::cmp::Reverse;
 use std::collections::{BTreeMap, BTreeSet};
@@ -119,7 +121,8 @@ pub enum Goal {
     Replace,
     /// Also balance all brokers. No replica moves only because it shares a node.
     Even,
-    /// Also spread the replicas of each partition over the nodes, and exchange replicas between uneven disks.
+    /// Also spread the replicas of each partition over the nodes and those of each topic over the brokers,
+    /// and exchange replicas between uneven disks.
     Spread,
     /// Only move the replicas of substitutes back.
     Back,
@@ -320,6 +323,10 @@ impl<'a> Draft<'a> {
                 self.spread_over_nodes();
             }
             self.even_replicas_by_size();
+            // An exchange costs two copies, so it waits until no other move can spread the topic.
+            if goal == Goal::Spread && self.replicas == before {
+                self.exchange_between_topics();
+            }
             if self.replicas == before {
                 break;
             }
@@ -438,9 +445,9 @@ impl<'a> Draft<'a> {
 
     fn with_even_leaders(self) -> Plan {
         let takers: BTreeSet<BrokerId> = self.takers().collect();
-        let is_moving =
-            |index| self.partitions.get(index).is_none_or(|placed: &PartitionAssignment| placed.is_moving);
-        let after = leaders::even(&takers, self.replicas.clone(), is_moving);
+        let open: Vec<_> =
+            self.partitions.iter().map(|placed| (!placed.is_moving).then_some(placed.topic)).collect();
+        let after = leaders::even(&takers, self.replicas.clone(), &open);
         let other_order = |(index, replicas): (usize, Vec<BrokerId>)| {
             let placed = self.partitions.get(index)?;
             (self.replicas_of(index) != replicas).then(|| placed.move_to(replicas, 0))

@@ -90,6 +90,12 @@ fn sized(topics: &[(&[i32], i32, u64)]) -> Vec<PartitionAssignment> {
     all
 }
 
+/// Like [`sized`], but each partition is a topic of its own, so that no replica moves to spread a topic.
+fn unrelated(partitions: &[(&[i32], i32, u64)]) -> Vec<PartitionAssignment> {
+    let alone = |(number, placed)| PartitionAssignment { topic: topic(number), partition: 0, ..placed };
+    (0..).zip(sized(partitions)).map(alone).collect()
+}
+
 fn bytes_on(member: &Member, partitions: &[PartitionAssignment]) -> u64 {
     partitions
         .iter()
@@ -137,7 +143,7 @@ fn rebalance(
 
 #[test]
 fn rebalance_leaves_out_and_names_what_does_not_fit() {
-    let partitions = sized(&[(&[1], 2, 400), (&[2], 20, 40)]);
+    let partitions = unrelated(&[(&[1], 2, 400), (&[2], 20, 40)]);
     let mut brokers = taking(1..=2);
     measure(&mut brokers, &partitions);
 
@@ -179,7 +185,7 @@ fn drain_places_large_partitions_first() {
 fn disks_that_are_even_with_their_other_files_exchange_nothing() {
     let mut brokers = taking(1..=2);
     brokers[1].other_bytes = 500;
-    assert_eq!(rebalance(brokers, sized(&[(&[1], 8, 70), (&[2], 8, 10)]), 10).1, 0);
+    assert_eq!(rebalance(brokers, unrelated(&[(&[1], 8, 70), (&[2], 8, 10)]), 10).1, 0);
 }
 
 #[test]
@@ -193,7 +199,7 @@ fn new_broker_gets_its_share_of_the_bytes_without_additional_copies() {
 #[test]
 fn brokers_with_even_counts_exchange_replicas_only_if_their_disks_differ_much() {
     for most in [1, 100] {
-        let with_large = |size| rebalance(taking(1..=2), sized(&[(&[1], 8, size), (&[2], 8, 10)]), most);
+        let with_large = |size| rebalance(taking(1..=2), unrelated(&[(&[1], 8, size), (&[2], 8, 10)]), most);
         assert_eq!(with_large(100), (vec![440, 440], 8));
         assert_eq!(with_large(15), (vec![120, 80], 0));
     }
@@ -411,7 +417,7 @@ proptest! {
         for member in &mut members {
             (member.location, member.part) = (Location::default(), BrokerPolicy::Takes);
         }
-        let plan = plan(&members, &partitions, Goal::Spread, usize::MAX);
+        let plan = plan(&members, &partitions, Goal::Even, usize::MAX);
         let held = |partitions: &[PartitionAssignment]| -> Vec<usize> {
             shares(&members, partitions).into_iter().map(|(replicas, _)| replicas).collect()
         };
@@ -442,7 +448,8 @@ proptest! {
         let mut rounds = 0;
         loop {
             let next = plan(&members, &partitions, Goal::Spread, most);
-            prop_assert!(next.moves.len() <= most);
+            // The last move may be the first half of an exchange.
+            prop_assert!(next.moves.len() <= most + 1);
             if next.is_empty() {
                 break;
             }
@@ -472,4 +479,64 @@ proptest! {
         let second = plan(&members, &after, Goal::Spread, usize::MAX);
         prop_assert!(second.is_empty(), "{:?}", second);
     }
+}
+
+/// Carries out the plans of a rebalance, a few moves at a time, until one is empty.
+fn rebalanced(brokers: &[Member], mut partitions: Vec<PartitionAssignment>) -> Vec<PartitionAssignment> {
+    for _ in 0..1_000 {
+        let plan = plan(brokers, &partitions, Goal::Spread, 4);
+        if plan.is_empty() {
+            return partitions;
+        }
+        for Move { topic, partition, replicas, .. } in plan.moves.into_iter().chain(plan.leaders) {
+            let moved = partitions.iter_mut().find(|it| (it.topic, it.partition) == (topic, partition));
+            moved.unwrap().replicas = replicas;
+        }
+    }
+    panic!("the rebalance does not end");
+}
+
+/// Returns the most replicas of a topic that one broker has, of the first `places` replicas of each
+/// partition.
+fn most_on_a_broker(partitions: &[PartitionAssignment], of: TopicId, places: usize) -> usize {
+    let mut counts = BTreeMap::<_, usize>::new();
+    let replicas =
+        partitions.iter().filter(|it| it.topic == of).flat_map(|it| it.replicas.iter().take(places));
+    replicas.for_each(|id| *counts.entry(id).or_default() += 1);
+    counts.into_values().max().unwrap()
+}
+
+#[test]
+fn new_broker_gets_its_part_of_the_leaders_of_each_topic() {
+    let brokers = taking(1..=4);
+    let sizes = [3, 6, 12];
+    let of_size = sizes.map(|size| placed_on(&brokers[..3], 20, size, 3));
+    let of_topic =
+        |number: usize| of_size[number % 3].iter().filter(move |it| it.topic == topic(number as u128));
+
+    let after = rebalanced(&brokers, (0..20).flat_map(of_topic).cloned().collect());
+    for number in 0..20 {
+        let share = sizes[number % 3].unsigned_abs().div_ceil(4) as usize;
+        assert_eq!(most_on_a_broker(&after, topic(number as u128), 1), share, "topic {number}");
+    }
+}
+
+#[test]
+fn new_broker_does_not_get_all_partitions_of_the_only_large_topic() {
+    let mut brokers = taking(1..=4);
+    brokers.iter_mut().for_each(|member| member.capacity_bytes = 10_000);
+    let mut partitions = placed_on(&brokers[..3], 8, 6, 1);
+    partitions.iter_mut().for_each(|it| it.size_bytes = if it.topic == topic(0) { 500 } else { 1 });
+    assert_eq!(most_on_a_broker(&rebalanced(&brokers, partitions), topic(0), 1), 2);
+}
+
+#[test]
+fn topics_that_each_have_a_broker_of_their_own_are_spread_although_the_totals_are_even() {
+    let brokers = taking(1..=3);
+    let mut partitions = placed_on(&brokers, 3, 6, 1);
+    for (placed, id) in partitions.iter_mut().zip([1, 2, 3].into_iter().flat_map(|id| [id; 6])) {
+        placed.replicas = vec![BrokerId(id)];
+    }
+    let after = rebalanced(&brokers, partitions);
+    assert_eq!([0, 1, 2].map(|number| most_on_a_broker(&after, topic(number), 1)), [2; 3]);
 }

@@ -18,6 +18,7 @@ mod counts;
 mod handle;
 mod heartbeats;
 pub mod offsets;
+pub mod rebalances;
 pub mod records;
 pub mod regex;
 pub mod shard;

@@ -136,6 +136,14 @@ impl Shard for TransactionShard {
 }
 
 impl TransactionShard {
+    /// Returns when each transaction began that still holds back `read_committed` consumers.
+    pub fn open_since(&self) -> impl Iterator<Item = Millis> {
+        let all = self.ids.values().map(|known| &known.transaction);
+        let open =
+            all.filter(|it| matches!(it.state, State::Ongoing | State::PrepareCommit | State::PrepareAbort));
+        open.map(|it| it.started_ms).filter(|started_ms| *started_ms >= 0)
+    }
+
     fn change(&mut self, context: &mut Context<'_>, ticket: Ticket, command: Command) {
         let (id, done) = match &command {
             Command::Init(init) => (&init.id, self.init(context, init)),

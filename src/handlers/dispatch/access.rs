@@ -45,6 +45,19 @@ impl Access {
         self.quietly(|permissions| permissions.sees_topic(name))
     }
 
+    /// Whether the client may see what other users do, in the history and among the clients. That needs
+    /// Describe and DescribeConfigs on the cluster. A denial is not logged.
+    pub fn sees_users(&self) -> bool {
+        self.quietly(|it| {
+            it.whole_cluster(Operation::Describe) && it.whole_cluster(Operation::DescribeConfigs)
+        })
+    }
+
+    /// Returns the name of the user whose permissions these are, or `None` if the client may do everything.
+    pub fn user(&self) -> Option<&str> {
+        self.0.as_deref().map(|restricted| restricted.permissions.principal().name())
+    }
+
     /// Whether the client's permissions satisfy `has`, which is always true without an authorizer. Unlike
     /// [`Access::may`], this logs nothing.
     pub fn quietly(&self, has: impl FnOnce(&Permissions) -> bool) -> bool {

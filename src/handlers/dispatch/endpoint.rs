@@ -3,6 +3,7 @@
 use std::fmt::Display;
 use std::ops::RangeInclusive;
 use std::sync::Arc;
+use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use bytes::Bytes;
@@ -28,6 +29,9 @@ use super::reply::{CloseReason, Concurrency, Connection, Reply, Response};
 
 /// Maximum number of characters of a client's text in a log line.
 pub const LOGGED_CHARS_MAX: usize = 100;
+
+/// The port of a connection within this process, which has no socket.
+pub const NO_PORT: u16 = 0;
 
 /// Context of a request for its handler. Cheap to clone.
 #[derive(Clone)]
@@ -57,6 +61,21 @@ impl RequestContext {
         }
     }
 
+    /// Writes to the audit trail that the client has changed something that etcd does not store.
+    pub fn audit(&self, what: String) {
+        self.broker.cx.audit(&self.who(), what, 0);
+    }
+
+    /// Counts this request for `ketcd clients`, unless it comes from a broker.
+    #[inline]
+    pub fn count_request(&self, size_bytes: usize) {
+        let Connection { client, login, peer, is_of_broker, .. } = &*self.connection;
+        if peer.port() != NO_PORT && !is_of_broker.load(Ordering::Relaxed) {
+            let client_id = self.client_id.as_deref().unwrap_or_default();
+            client.count_request(&self.broker.clients, login, peer.ip(), client_id, size_bytes);
+        }
+    }
+
     /// Whether a line about a refused request of this client may be logged now, with the number of suppressed
     /// ones. The client cannot choose what identifies it here (rule X13).
     pub fn may_log(&self) -> Option<u32> {
@@ -64,9 +83,10 @@ impl RequestContext {
         self.broker.auth.denials.admit(client, self.broker.cx.clock.moment())
     }
 
-    /// Logs what the client was denied, at most once per second and client.
+    /// Counts what the client was denied, and logs it at most once per second and client.
     pub fn log_denied(&self, api: &str, permissions: &Permissions) {
         let Some(Denied { operation, kind, name }) = permissions.denied() else { return };
+        self.connection.client.count_denial();
         let Some(kept_back) = self.may_log() else { return };
         let who = self.who();
         let name = shortened(name, LOGGED_CHARS_MAX);

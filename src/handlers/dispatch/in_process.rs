@@ -10,9 +10,8 @@ use bytes::Bytes;
 use futures_util::future::LocalBoxFuture;
 use futures_util::stream;
 use ketcd_broker::Broker;
-use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
+use ketcd_broker::fetch::FetchPace;
 use ketcd_broker::requests::reservation::Reservation;
-use ketcd_broker::share::sessions::ShareConnection;
 use ketcd_client::{BrokerConn, ClientError};
 use ketcd_operations::client::OwnBroker;
 use ketcd_security::client::ClientSecurity;
@@ -20,7 +19,7 @@ use ketcd_security::sasl::login::Login;
 use tokio::io::{AsyncReadExt as _, DuplexStream};
 use tokio_util::io::StreamReader;
 
-use super::refused_batches::RefusedBatches;
+use super::endpoint::NO_PORT;
 use crate::{BrokerService, Connection, Service as _};
 
 /// This broker as the way to its cluster, for the operations of `ketcd_operations`.
@@ -82,19 +81,8 @@ fn connection(broker: &Broker, login: Login, address: IpAddr) -> Connection {
     // Metadata lists the brokers that have this listener.
     let keys = broker.broker_config();
     let first = keys.listeners.first().map(|listener| listener.name.as_str());
-    Connection {
-        listener: keys.replication.inter_broker_listener.as_deref().or(first).unwrap_or_default().into(),
-        peer: SocketAddr::from((address, 0)),
-        refused_batches: RefusedBatches::default(),
-        share_sessions: ShareConnection::default(),
-        fetch_pace: FetchPace::default(),
-        fetch_rotation: FetchRotation::default(),
-        read_ahead: ReadAheadShare::default(),
-        is_librdkafka: false.into(),
-        awaits_memory: false.into(),
-        is_of_broker: false.into(),
-        login,
-    }
+    let listener = keys.replication.inter_broker_listener.as_deref().or(first).unwrap_or_default();
+    Connection::new(listener.into(), SocketAddr::from((address, NO_PORT)), login, FetchPace::default())
 }
 
 struct InProcessServer {

@@ -7,7 +7,9 @@ use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd_base::sys::FilesOfSlices;
-use ketcd_base::types::MaybeFuture;
+use ketcd_base::types::{MaybeFuture, Moment};
+use ketcd_broker::clients::ConnectionClient;
+use ketcd_broker::coordinators::resets::RecordedResets;
 use ketcd_broker::fetch::{FetchPace, FetchRotation, ReadAheadShare};
 use ketcd_broker::requests::memory::RequestMemory;
 use ketcd_broker::requests::reservation::Reservation;
@@ -39,8 +41,33 @@ pub struct Connection {
     /// The client is another broker. Clients that use up the memory for requests and responses must not stop
     /// replication, so those limits do not apply to this connection.
     pub is_of_broker: AtomicBool,
+    /// Counts what it does, for `ketcd clients`.
+    pub client: ConnectionClient,
+    /// The resets of offsets that the audit trail has from it.
+    pub recorded_resets: RecordedResets,
     /// Who the client is.
     pub login: Login,
+}
+
+impl Connection {
+    /// Returns the state of a new connection.
+    pub fn new(listener: Arc<str>, peer: SocketAddr, login: Login, fetch_pace: FetchPace) -> Self {
+        Self {
+            listener,
+            peer,
+            refused_batches: RefusedBatches::default(),
+            share_sessions: ShareConnection::default(),
+            fetch_pace,
+            fetch_rotation: FetchRotation::default(),
+            read_ahead: ReadAheadShare::default(),
+            is_librdkafka: false.into(),
+            awaits_memory: false.into(),
+            is_of_broker: false.into(),
+            client: ConnectionClient::default(),
+            recorded_resets: RecordedResets::default(),
+            login,
+        }
+    }
 }
 
 /// A whole response frame: 4 bytes of length, header and body, in pieces that one vectored write sends. It
@@ -61,6 +88,8 @@ pub struct Response {
     pub then_close: Option<CloseReason>,
     /// How long the connection is not read after this response, because the client has used up a quota.
     pub pause: Duration,
+    /// For a Produce request that has waited for followers: when its records were in the leader's logs.
+    pub appended_at: Option<Moment>,
 }
 
 impl Response {

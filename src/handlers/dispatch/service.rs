@@ -91,6 +91,11 @@ impl BrokerService {
             connection.is_of_broker.store(true, Ordering::Relaxed);
         }
 
+        // ApiVersions counts itself, because it first says which library the client is.
+        if key != api_versions::KEY {
+            context.count_request(frame.len());
+        }
+
         let kind = RequestKind::of(key);
         let demand = Demand::of(kind, &checked);
         if (demand.is_some() || kind == RequestKind::Listing) && !is_exempt(&context, &checked) {

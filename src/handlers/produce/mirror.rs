@@ -15,7 +15,7 @@ use ketcd_replication::{Acks, Appended, Partition};
 use ketcd_security::authorizer::Operation;
 use tokio::time::Instant;
 
-use super::response::{error_response, partition_error_response};
+use super::response::{error_response, over_limit_response, partition_error_response};
 use super::{AppendOutcome, Appender, count_produced};
 
 impl Appender<'_> {
@@ -35,6 +35,11 @@ impl Appender<'_> {
         let Some(partition) = topic.partition(index).cloned() else {
             return self.refuse_without_partition(topic, index);
         };
+
+        // The mirror sends the batches again later. Without batches, it still moves the log's start.
+        if let Some(full) = self.full_prefix_of(topic).filter(|_| !records.is_empty()) {
+            return MaybeFuture::Ready(Err(over_limit_response(&full)));
+        }
 
         let acks = self.acks.for_partition(&self.context.broker.cx, &partition);
         let appended = if records.is_empty() {
@@ -97,6 +102,7 @@ fn append_nothing(partition: Arc<Partition>, acks: Acks) -> MaybeFuture<Appended
             log_start_offset: log.log_start_offset(),
             size_bytes: 0,
             duplicate: false,
+            waits_since: None,
         })
     }))
 }

@@ -19,7 +19,9 @@ use ketcd_base::telemetry::metrics::{self, Flow};
 use ketcd_base::types::quota::Quota;
 use ketcd_base::types::{Clock, MaybeFuture, Offset, TopicId};
 use ketcd_broker::auth::permissions::Permissions;
+use ketcd_broker::clients::TopicUse;
 use ketcd_broker::context::partitions::Topic;
+use ketcd_broker::context::prefix_sizes::PrefixSize;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::transactions::append::{TransactionalAppendError, TransactionalProducer};
 use ketcd_coordinator::transaction::state::TransactionalId;
@@ -33,7 +35,7 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use self::acks::RequestedAcks;
-use self::response::{error_response, finish_request, partition_error_response};
+use self::response::{error_response, finish_request, over_limit_response, partition_error_response};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
 use super::dispatch::refused_batches::{Destination, RefusedBatches, SequencedBatch};
 use super::dispatch::reply::{CloseReason, Concurrency, Reply};
@@ -173,6 +175,9 @@ impl Appender<'_> {
     #[inline]
     fn append_to_topic(&mut self, produced: ProducedTopic, denial: Option<&ApiError>) -> TopicAppend {
         let topic = self.find_writable_topic(&produced);
+        if let (None, Ok(topic)) = (denial, &topic) {
+            self.context.connection.client.note_topic(topic.id, TopicUse::Writes);
+        }
         let refused_batches = &self.context.connection.refused_batches;
 
         let mut partitions = SmallVec::with_capacity(produced.partitions.len());
@@ -200,6 +205,8 @@ impl Appender<'_> {
                     if let Some(source) = partition.copied_from {
                         let records = batch.map(|batch| batch.bytes).unwrap_or_default();
                         self.copy_to_partition(topic, index, records, *source, options)
+                    } else if let Some(full) = self.full_prefix_of(topic) {
+                        self.append_over_limit(topic, index, batch, options, full)
                     } else {
                         self.append_to_partition(topic, index, batch, options)
                     }
@@ -268,6 +275,34 @@ impl Appender<'_> {
             Some(error) => MaybeFuture::Ready(Err(partition_error_response(error))),
             None => refuse(ErrorCode::UnknownTopicOrPartition, "this broker does not have the partition"),
         }
+    }
+
+    /// Returns a prefix of `topic` that is over its limit of bytes on this broker.
+    #[inline]
+    fn full_prefix_of(&self, topic: &Topic) -> Option<PrefixSize> {
+        let sizes = &self.context.broker.cx.prefix_sizes;
+        if sizes.has_full() { sizes.full_prefix_of(&topic.name) } else { None }
+    }
+
+    /// Only the log knows whether the batch is the retry of a stored one, which must succeed.
+    #[cold]
+    fn append_over_limit(
+        &self,
+        topic: &Topic,
+        index: i32,
+        batch: Option<ProducedBatch>,
+        options: AppendOptions,
+        full: PrefixSize,
+    ) -> MaybeFuture<AppendOutcome> {
+        let outcome =
+            self.append_to_partition(topic, index, batch, AppendOptions { is_over_limit: true, ..options });
+        let is_mirror = topic.config().is_mirror;
+        outcome.map(move |outcome| match outcome {
+            Err(refusal) if refusal.error == ErrorCode::PolicyViolation && !is_mirror => {
+                Err(over_limit_response(&full))
+            }
+            outcome => outcome,
+        })
     }
 
     fn append_to_partition(

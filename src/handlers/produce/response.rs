@@ -4,7 +4,8 @@ use std::time::Duration;
 
 use ketcd_base::debug;
 use ketcd_base::telemetry::metrics;
-use ketcd_base::types::BrokerId;
+use ketcd_base::types::{BrokerId, Moment};
+use ketcd_broker::context::prefix_sizes::PrefixSize;
 use ketcd_broker::errors::{self, ApiError};
 use ketcd_log::{AppendError, AppendInfo, RefusedRecord};
 use ketcd_protocol::error::ErrorCode;
@@ -57,7 +58,9 @@ fn finish_without_response(topics: TopicAppends, pause: Duration) -> Result<Resp
 
 fn respond(context: &RequestContext, topics: TopicAppends, pause: Duration) -> Response {
     let mut leaders = Vec::new();
-    let topics = topics.into_iter().map(|topic| topic_response(topic, &mut leaders)).collect();
+    let mut appended_at = None;
+    let topics =
+        topics.into_iter().map(|topic| topic_response(topic, &mut leaders, &mut appended_at)).collect();
     let response = ProduceResponse {
         topics,
         throttle_time_ms: quotas::millis(pause),
@@ -65,14 +68,21 @@ fn respond(context: &RequestContext, topics: TopicAppends, pause: Duration) -> R
     };
 
     let chunks = response.encode_frame(context.version, context.correlation_id);
-    Response { chunks, pause, ..Response::default() }
+    Response { chunks, pause, appended_at, ..Response::default() }
 }
 
-/// Adds the brokers that its errors name to `leaders`.
+/// Adds the brokers that its errors name to `leaders`, and raises [`Response::appended_at`].
 #[inline]
-fn topic_response(topic: TopicAppend, leaders: &mut Vec<BrokerId>) -> TopicResponse {
+fn topic_response(
+    topic: TopicAppend,
+    leaders: &mut Vec<BrokerId>,
+    appended_at: &mut Option<Moment>,
+) -> TopicResponse {
     let partitions = TopicAppend::outcomes(topic.partitions).map(|(index, outcome)| match outcome {
-        Ok(info) => success_response(index, &info),
+        Ok(info) => {
+            *appended_at = info.waits_since.max(*appended_at);
+            success_response(index, &info)
+        }
         Err(refusal) => {
             let code = refusal.error;
             debug!(
@@ -81,6 +91,11 @@ fn topic_response(topic: TopicAppend, leaders: &mut Vec<BrokerId>) -> TopicRespo
             );
             metrics::request_error(PRODUCE_KEY, code.code());
 
+            if matches!(code, ErrorCode::RequestTimedOut | ErrorCode::NotEnoughReplicasAfterAppend) {
+                // The error does not say when its wait for the followers began, so all its time counts as
+                // that.
+                appended_at.get_or_insert(Moment::BOOT);
+            }
             if refusal.current_leader.leader_id != NONE {
                 leaders.push(BrokerId(refusal.current_leader.leader_id));
             }
@@ -106,6 +121,10 @@ pub(super) fn error_response(error: &ApiError) -> Box<PartitionResponse> {
         error_message: error.text(),
         ..PartitionResponse::default()
     })
+}
+
+pub(super) fn over_limit_response(full: &PrefixSize) -> Box<PartitionResponse> {
+    error_response(&ApiError::new(ErrorCode::PolicyViolation, full.refusal()))
 }
 
 /// Builds the response for a partition that failed, with what the client should know: the leader that it

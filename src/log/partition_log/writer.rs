@@ -9,7 +9,7 @@ use std::sync::atomic::Ordering;
 use std::time::Duration;
 
 use ketcd_base::sys::DataFile;
-use ketcd_base::types::{LeaderEpoch, Millis, Offset, random};
+use ketcd_base::types::{LeaderEpoch, Millis, Moment, Offset, random};
 use ketcd_config::TopicConfig;
 use ketcd_protocol::records::batch::BatchHeader;
 use ketcd_protocol::records::marker::EndMarker;
@@ -88,6 +88,9 @@ pub struct AppendInfo {
     pub size_bytes: usize,
     /// Whether the batch was in the log already and nothing was written.
     pub duplicate: bool,
+    /// The moment since which the batch has been in the log, if the caller has then waited for its copies.
+    /// The log itself leaves this empty.
+    pub waits_since: Option<Moment>,
 }
 
 /// The outcome of an append attempt that does not wait for a disk.
@@ -198,8 +201,12 @@ impl Writing<'_> {
             return AppendAttempt::Done(Err(AppendError::StaleLeaderEpoch { latest, got: epoch }));
         }
         match self.writer.producers.admit(&batch.header, batch.body(), epoch, options) {
-            Ok(None) => {}
             Ok(Some(stored)) => return AppendAttempt::Done(Ok(info_of_duplicate(log, stored, config))),
+            // A batch after a refused one is out of order too, but the limit is what its producer must learn.
+            Ok(None) | Err(AppendError::OutOfOrderSequence { .. }) if options.is_over_limit => {
+                return AppendAttempt::Done(Err(AppendError::OverLimit));
+            }
+            Ok(None) => {}
             Err(error) => return AppendAttempt::Done(Err(error)),
         }
 
@@ -218,6 +225,7 @@ impl Writing<'_> {
             log_start_offset: log.log_start_offset(),
             size_bytes: size,
             duplicate: false,
+            waits_since: None,
         }))
     }
 
@@ -436,5 +444,6 @@ fn info_of_duplicate(log: &Log, stored: Batch, config: &TopicConfig) -> AppendIn
         log_start_offset: log.log_start_offset(),
         size_bytes: 0,
         duplicate: true,
+        waits_since: None,
     }
 }

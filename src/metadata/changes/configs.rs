@@ -47,6 +47,12 @@ impl Metadata {
                     }
                     Ok(of_topic(txn, name, tiered, now)?)
                 }
+                (ConfigEntity::Limit(_), Decision::Write(txn)) => {
+                    now.image.check_limits()?;
+                    // The feature level must not change before this is applied.
+                    let has_level = Guard::ChangedBefore(now.bytes(&Key::Cluster), now.image.revision + 1);
+                    Ok(Decision::Write(txn.when(has_level)))
+                }
                 (_, decision) => Ok(decision),
             }
         })

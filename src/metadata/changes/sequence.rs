@@ -5,29 +5,31 @@ use ketcd_base::types::random;
 
 use crate::error::MetadataError;
 use crate::etcd::client::Connector;
-use crate::keys::prefix_end;
+use crate::keys::{Key, Keys, prefix_end};
 use crate::txn::{GuardedTxn, TxnOutcome};
 
 /// Maximum number of attempts while other clients keep taking the next number.
 const ATTEMPTS: u32 = 1_000;
 
 impl Connector {
-    /// Applies the transaction that `write` returns for the number after the last key under `prefix`, or for
-    /// `first`. It must fail if the number is taken. Under contention it skips a random number of them.
-    /// Returns the number.
+    /// Applies the transaction that `write` returns for the number after the last key in the family of
+    /// `from`, or for `first` if the family has no key from `from` on. The transaction must fail if the
+    /// number is taken. Under contention this skips a random number of them. Returns the number.
     pub async fn append(
         &self,
-        prefix: Vec<u8>,
+        keys: &Keys,
+        from: &Key,
         first: u64,
         write: impl Fn(u64) -> GuardedTxn,
     ) -> Result<u64, MetadataError> {
+        let prefix = keys.family(from);
         for losses in 0..ATTEMPTS {
             let options = GetOptions::new()
                 .with_range(prefix_end(&prefix))
                 .with_sort(SortTarget::Key, SortOrder::Descend)
                 .with_limit(1)
                 .with_keys_only();
-            let response = self.get(prefix.clone(), Some(options)).await?;
+            let response = self.get(keys.bytes(from), Some(options)).await?;
             let last = response.kvs().first().and_then(|kv| kv.key().strip_prefix(prefix.as_slice()));
             let last = last.and_then(|number| std::str::from_utf8(number).ok()?.parse::<u64>().ok());
             let skipped = if losses == 0 { 0 } else { random::below(1 << losses.min(9)) };

@@ -13,6 +13,7 @@ use crate::error::MetadataError;
 use crate::handle::Metadata;
 use crate::image::{ClusterImage, ConfigEntity, ReplicaEntry, TopicImage};
 use crate::keys::{ConfigValue, Key, Record, TopicNameValue, TopicValue, UndeleteInfo};
+use crate::limits::within_limits;
 use crate::restore::held;
 use crate::session::Session;
 use crate::tiers;
@@ -207,6 +208,12 @@ fn note_kept(value: &mut TopicValue, by: BrokerId) {
 }
 
 impl NewTopic {
+    /// Whether the limits of its prefixes apply. They never keep an operator from adopting strays, which may
+    /// be the only copy of their records.
+    pub const fn is_subject_to_limits(&self) -> bool {
+        self.adopts_logs_from.is_none() || self.replaces_revision > 0
+    }
+
     fn create(
         &self,
         created_ms: Millis,
@@ -260,6 +267,9 @@ impl NewTopic {
             // The feature level must not change before this is applied.
             txn = txn.when(Guard::ChangedBefore(now.bytes(&Key::Cluster), now.image.revision + 1));
         }
+        if self.is_subject_to_limits() {
+            txn = within_limits(txn, &now.keys, &now.image, &self.name, self.assignment.len())?;
+        }
         Ok(Decision::Write(new.with_running_leaders(txn, &now.keys, self.id, &value.value)))
     }
 }
@@ -303,8 +313,11 @@ fn extend(
     record.value.assignment.extend_from_slice(added);
 
     let txn = GuardedTxn::new(format!("extension of topic {name}"));
-    let txn = builders::with_registrations(txn, &now.keys, &new.running)
+    let mut txn = builders::with_registrations(txn, &now.keys, &new.running)
         .put(now.bytes(&Key::TopicById(topic)), record.encode());
+    if adopts_logs_from.is_none() {
+        txn = within_limits(txn, &now.keys, &now.image, &name, added.len())?;
+    }
     Ok(Decision::Write(new.with_running_leaders(txn, &now.keys, topic, &record.value)))
 }
 

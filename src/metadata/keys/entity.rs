@@ -28,6 +28,9 @@ pub enum ConfigEntity {
     Tier(TopicId),
     /// The bucket of tiered storage.
     RemoteStore,
+    /// The limits of the topics whose names begin with this prefix: see [`crate::limits`]. This must stay the
+    /// variant after `RemoteStore`.
+    Limit(TopicName),
     /// Offsets that a restore from a bucket leaves for their coordinator: see [`crate::restored_offsets`].
     RestoredOffsets(RestoredPart),
     /// Clients with quotas. This must stay the last variant: see
@@ -49,6 +52,7 @@ impl fmt::Display for ConfigEntity {
             Self::Tier(topic) => write!(f, "the remote tier of topic {topic}"),
             Self::RestoredOffsets(_) => f.write_str("restored offsets of groups"),
             Self::RemoteStore => f.write_str("the remote store"),
+            Self::Limit(prefix) => write!(f, "limits of prefix {prefix}"),
             Self::Quota(entity) => write!(f, "quotas of {entity}"),
         }
     }

@@ -66,7 +66,8 @@ pub enum Key {
     /// `producer-ids`: the next block's start, changed only with a compare of its `mod_revision`. Value:
     /// [`ProducerIdsValue`].
     ProducerIds,
-    /// `audit/<n, 20 digits>`: who changed what. The oldest ones are deleted. Value: [`AuditValue`].
+    /// `audit/<n, 20 digits>`: who changed what. The oldest ones are deleted, by their age and by the size of
+    /// all. Value: [`AuditValue`].
     Audit(u64),
     /// `held/<key>`: the restored value of a key that has a safer one until an operator decides. Value:
     /// [`HeldValue`].
@@ -126,6 +127,9 @@ impl fmt::Display for Key {
                 }
             },
             Self::Config(ConfigEntity::RemoteStore) => f.write_str("config/tiers/store"),
+            Self::Config(ConfigEntity::Limit(prefix)) => {
+                write!(f, "config/limits/{}", encode(prefix.as_str()))
+            }
             Self::Config(ConfigEntity::Token(id)) => write!(f, "config/tokens/{}", encode(id)),
             Self::Config(ConfigEntity::Applied(name)) => {
                 write!(f, "config/applied/{}", encode(&name.to_string()))
@@ -185,6 +189,7 @@ fn parse(text: &str) -> Option<Key> {
             "applied" => ConfigEntity::Applied(Applied::parse(&decode(name)?)),
             "tiers" if name == "store" => ConfigEntity::RemoteStore,
             "tiers" => ConfigEntity::Tier(topic_id(name)?),
+            "limits" => ConfigEntity::Limit(TopicName::new(&decode(name)?).ok()?),
             "tokens" => ConfigEntity::Token(decode(name)?),
             _ => return None,
         }),
@@ -360,6 +365,7 @@ mod tests {
         prop_oneof![
             "[a-zA-Z0-9._-]{3,40}".prop_map(|name| ConfigEntity::Topic(TopicName::new(&name).unwrap())),
             (0..i32::MAX).prop_map(|id| ConfigEntity::Broker(BrokerId(id))),
+            "[a-z._-]{3,40}".prop_map(|prefix| ConfigEntity::Limit(TopicName::new(&prefix).unwrap())),
             Just(ConfigEntity::ClusterDefault),
             any::<String>().prop_map(ConfigEntity::ClientMetrics),
             any::<String>().prop_map(|name| ConfigEntity::Applied(Applied::parse(&name))),

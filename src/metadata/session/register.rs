@@ -347,8 +347,8 @@ impl Registrar {
         let value = Record::new(AutoIdValue { incarnation: *incarnation, host: host.clone() });
         let id = |number| BrokerId(i32::try_from(number).unwrap_or(i32::MAX));
         let take = |number| builders::take_node_id(&self.keys, id(number), &value);
-        let family = self.keys.family(&Key::BrokerAutoId(BrokerId(0)));
-        let id = id(self.connector.append(family, AUTO_ID_FIRST, take).await?);
+        let lowest = Key::BrokerAutoId(BrokerId(0));
+        let id = id(self.connector.append(&self.keys, &lowest, AUTO_ID_FIRST, take).await?);
         self.node_id = Some(id);
         Ok(id)
     }

@@ -7,7 +7,7 @@ use uuid::Uuid;
 use super::{Guard, GuardedTxn};
 use crate::image::{ClusterImage, ReplicaEntry};
 use crate::keys::{
-    AuditValue, AutoIdValue, BrokerImage, BrokerLastValue, CandidateValue, ClusterValue, Key, Keys, Record,
+    AutoIdValue, BrokerImage, BrokerLastValue, CandidateValue, ClusterValue, Key, Keys, Record,
     TopicNameValue, TopicValue,
 };
 
@@ -149,12 +149,12 @@ pub fn create_topic(
     with_registrations(txn, keys, brokers)
 }
 
-/// Appends audit entries numbered from `first`, and deletes all entries before `keep_from`.
-pub fn append_audit(keys: &Keys, first: u64, entries: &[Record<AuditValue>], keep_from: u64) -> GuardedTxn {
+/// Appends encoded audit entries under their numbers, and deletes all entries before `keep_from`.
+pub fn append_audit(keys: &Keys, entries: Vec<(u64, Vec<u8>)>, keep_from: u64) -> GuardedTxn {
     let mut txn = GuardedTxn::new("audit entries");
-    for (n, entry) in (first..).zip(entries) {
+    for (n, entry) in entries {
         let key = keys.bytes(&Key::Audit(n));
-        txn = txn.when(Guard::CreatedAt(key.clone(), 0)).put(key, entry.encode());
+        txn = txn.when(Guard::CreatedAt(key.clone(), 0)).put(key, entry);
     }
     if keep_from > 0 {
         txn = txn.delete_range(keys.family(&Key::Audit(0)), keys.bytes(&Key::Audit(keep_from)));
@@ -282,14 +282,7 @@ pub(crate) mod tests {
     #[test]
     fn audit_entries_are_numbered_and_bounded() {
         let keys = Keys::under("/k");
-        let entry = Record::new(AuditValue {
-            at_ms: 0,
-            broker: BrokerId(1),
-            who: String::new(),
-            what: String::new(),
-            revision: 0,
-        });
-        let txn = append_audit(&keys, 1001, &[entry.clone(), entry], 3);
+        let txn = append_audit(&keys, vec![(1001, Vec::new()), (1002, Vec::new())], 3);
         assert_eq!(
             script(&txn)[1..],
             [

@@ -47,9 +47,13 @@ pub struct Pages<'c> {
 
 impl<'c> Pages<'c> {
     pub fn new(connector: &'c Connector, keys: &Keys, revision: i64) -> Self {
-        let from = keys.prefix().as_bytes();
-        let options = GetOptions::new().with_range(prefix_end(from));
-        Self { connector, options, from: Some(from.to_vec()), limit: FIRST_PAGE_KEYS, revision }
+        Self::under(connector, keys.prefix().into(), revision)
+    }
+
+    /// Returns only the keys that begin with `prefix`.
+    pub fn under(connector: &'c Connector, prefix: Vec<u8>, revision: i64) -> Self {
+        let options = GetOptions::new().with_range(prefix_end(&prefix));
+        Self { connector, options, from: Some(prefix), limit: FIRST_PAGE_KEYS, revision }
     }
 
     pub fn without_values(self) -> Self {

@@ -185,6 +185,9 @@ fn configuration(
             return;
         }
         ConfigEntity::Tier(_) | ConfigEntity::RemoteStore | ConfigEntity::RestoredOffsets(_) => return,
+        ConfigEntity::Limit(_) => {
+            return leave_out(format!("the {entity}"), "left out: Apache Kafka has no limits");
+        }
         ConfigEntity::Token(_) => {
             return leave_out("a delegation token".to_owned(), "left out: clients must get a new one");
         }

@@ -1,6 +1,7 @@
 //! Metrics of the groups and transactions that a broker coordinates.
 
 use ketcd_base::telemetry::metrics::{Scrape, report};
+use ketcd_base::types::Millis;
 use ketcd_broker::Broker;
 use ketcd_broker::coordinators::group_lag::{Committed, GroupMetrics};
 use ketcd_coordinator::runtime::AnyCoordinator;
@@ -14,13 +15,26 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let states = numbers.states.iter();
     let states = states
         .map(|((kind, state), count)| ([("protocol", kind.name()), ("state", state.name())], *count as f64));
+    let oldest_open_ms = oldest_open_transaction_ms(broker);
     report! { scrape =>
         /// Groups by protocol and state (group-coordinator-metrics,name=group-count)
         gauge ketcd_group_count each states;
+        /// Age of the oldest open transaction that this broker coordinates; 0 if there is none
+        gauge ketcd_transaction_oldest_open_seconds = oldest_open_ms as f64 / 1000.0;
         /// Open share sessions (kafka.server:type=ShareSessionCache,name=ShareSessionsCount)
         gauge ketcd_share_sessions = broker.share_groups.share_session_count() as f64;
     }
     report_offsets(scrape, &numbers);
+}
+
+fn oldest_open_transaction_ms(broker: &Broker) -> Millis {
+    let now_ms = broker.cx.clock.now_ms();
+    let mut begun_ms = now_ms;
+    broker
+        .coordinators
+        .transaction
+        .inspect(|shard| begun_ms = shard.open_since().fold(begun_ms, Millis::min));
+    now_ms - begun_ms
 }
 
 /// Reports the runtime of a coordinator. The names of its metrics begin with `prefix`.
@@ -78,6 +92,13 @@ fn report_offsets(scrape: &mut Scrape<'_>, numbers: &GroupMetrics) {
         /// The lag of a group in all its partitions, also those that are not reported one by one
         gauge ketcd_group_total_lag each
             numbers.lags.iter().map(|(group, lag)| ([("group", &**group)], *lag as f64));
+        /// How long the oldest record that a group has not consumed has waited at least. The time counts from
+        /// the first scrape that saw the record
+        gauge ketcd_group_lag_seconds each
+            numbers.waited.iter().map(|(group, time)| ([("group", &**group)], time.as_secs_f64()));
+        /// Rebalances of a group since this broker became its coordinator
+        counter ketcd_group_rebalances each
+            numbers.rebalances.iter().map(|(group, count)| ([("group", &**group)], *count as f64));
         /// Log end offset of the partitions that a group reads
         gauge ketcd_group_end_offset each each(|one| Some(one.range?.end));
         /// Log start offset of the partitions that a group reads

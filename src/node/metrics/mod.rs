@@ -5,11 +5,14 @@ mod groups;
 mod replication;
 mod tiers;
 mod topics;
+mod users;
+
+use std::collections::BTreeMap;
 
 use ketcd_base::telemetry::metrics::{Scrape, report};
 use ketcd_broker::Broker;
 use ketcd_client::reports::{Problem, ProblemKind, Severity};
-use ketcd_log::ProducerUsage;
+use ketcd_log::{DirectoryInfo, ProducerUsage};
 
 pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     let topics = broker.cx.partitions.topics();
@@ -45,6 +48,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
     replication::write(scrape, broker);
     tiers::write(scrape, broker);
     topics::write(scrape, broker);
+    users::write(scrape, broker);
     report! { scrape =>
         /// System calls that could have made a data thread wait for a disk; any value but 0 is a bug in ketcd
         counter ketcd_sys_blocked_calls = ketcd_base::sys::blocked_calls();
@@ -75,8 +79,14 @@ fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
     let directories = broker.cx.log_dirs.directories();
     let strays = broker.strays.strays();
     let paths: Vec<_> = directories.iter().map(|one| one.path.to_string_lossy()).collect();
-    let free = paths.iter().zip(&directories);
-    let free = free.map(|(path, one)| ([("directory", path.as_ref())], one.usable_bytes as f64));
+    let mut log_bytes: BTreeMap<_, u64> = BTreeMap::new();
+    for partition in broker.cx.partitions.all() {
+        *log_bytes.entry(Some(partition.log().directory_id())).or_default() += partition.log().size_bytes();
+    }
+    let each = |bytes: &dyn Fn(&DirectoryInfo) -> u64| {
+        let labelled = paths.iter().zip(&directories);
+        labelled.map(|(path, one)| ([("directory", path.as_ref())], bytes(one) as f64)).collect::<Vec<_>>()
+    };
     report! { scrape =>
         /// Log directories that failed (kafka.log:type=LogManager,name=OfflineLogDirectoryCount)
         gauge ketcd_log_offline_directories = directories.iter().filter(|one| one.failed.is_some()).count();
@@ -90,7 +100,11 @@ fn report_directories(scrape: &mut Scrape<'_>, broker: &Broker) {
         /// (kafka.log:type=LogManager,name=remainingLogsToRecover)
         gauge ketcd_log_remaining_logs_to_recover = broker.cx.recovering_logs.remaining().len();
         /// Free bytes on the disk of a log directory
-        gauge ketcd_log_directory_free_bytes each free;
+        gauge ketcd_log_directory_free_bytes each each(&|one| one.usable_bytes);
+        /// Size of the disk of a log directory
+        gauge ketcd_log_directory_capacity_bytes each each(&|one| one.total_bytes);
+        /// Bytes of the logs in a log directory
+        gauge ketcd_log_directory_size_bytes each each(&|one| log_bytes.get(&one.id).copied().unwrap_or(0));
     }
 }
 

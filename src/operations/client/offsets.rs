@@ -17,6 +17,9 @@ use crate::prelude::*;
 /// How long a lookup waits for a record that the broker has to download.
 const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
 
+/// The timestamp with which ListOffsets asks for the record with the largest timestamp (KIP-734).
+const MAX_TIMESTAMP: Millis = -3;
+
 /// By topic and partition.
 pub type ByPartition<T> = BTreeMap<(String, i32), T>;
 
@@ -48,7 +51,7 @@ impl Cluster {
     ) -> ByPartition<Outcome<i64>> {
         let topics = std::slice::from_ref(topic);
         let responses = self.call_brokers(requests(topics, at, self.isolation), i16::MAX).await;
-        self.by_partition(topics, responses)
+        self.by_partition(topics, responses, |found| found.offset)
     }
 
     /// Looks up the offset of the first record with the timestamp `at` or a later timestamp, with one request
@@ -61,7 +64,7 @@ impl Cluster {
         isolation: Isolation,
     ) -> ByPartition<Outcome<i64>> {
         let responses = self.poll_brokers(requests(topics, at, isolation)).await;
-        self.by_partition(topics, responses)
+        self.by_partition(topics, responses, |found| found.offset)
     }
 
     /// Looks up each partition's offset for the timestamp `at` with [`Cluster::offsets_of`], and remembers
@@ -75,17 +78,29 @@ impl Cluster {
         offsets.into_iter().map(|(partition, offset)| (partition, self.gaps.note(offset))).collect()
     }
 
+    /// Looks up the largest timestamp of each partition that has records, and remembers the errors as gaps.
+    pub async fn newest_timestamps(
+        &mut self,
+        topics: &[MetadataResponseTopic],
+    ) -> ByPartition<Result<Millis, String>> {
+        let responses = self.poll_brokers(requests(topics, MAX_TIMESTAMP, self.isolation)).await;
+        let found = self.by_partition(topics, responses, |found| found.timestamp);
+        found.into_iter().map(|(partition, timestamp)| (partition, self.gaps.note(timestamp))).collect()
+    }
+
+    /// Takes the `field` of each partition's response.
     fn by_partition(
         &self,
         topics: &[MetadataResponseTopic],
         responses: Vec<(i32, Outcome<ListOffsetsResponse>)>,
+        field: fn(&list_offsets_response::ListOffsetsPartitionResponse) -> i64,
     ) -> ByPartition<Outcome<i64>> {
         let mut found = ByPartition::new();
         for (leader, response) in responses {
             for topic in response.iter().flat_map(|response| &response.topics) {
                 for one in topic.partitions.iter().filter(|one| one.error_code != 0 || one.offset >= 0) {
                     let what = format_args!("offsets of {}-{}", topic.name.as_str(), one.partition_index);
-                    let offset = self.check(what, one.error_code, &None).map(|()| one.offset);
+                    let offset = self.check(what, one.error_code, &None).map(|()| field(one));
                     found.insert((topic.name.to_string(), one.partition_index), offset);
                 }
             }

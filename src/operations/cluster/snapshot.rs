@@ -226,7 +226,7 @@ async fn read_problems(
 }
 
 /// Empty if the broker's version of the API does not list fenced brokers.
-pub(super) async fn fenced(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, (String, i32)>> {
+pub(crate) async fn fenced(cluster: &mut Cluster) -> Outcome<BTreeMap<i32, (String, i32)>> {
     let peer = &mut cluster.first;
     if !peer.version_of::<DescribeClusterRequest>().is_ok_and(|version| version >= WITH_FENCED) {
         return Ok(BTreeMap::new());

@@ -8,6 +8,7 @@ pub mod delete;
 pub mod lag;
 pub mod list;
 pub mod members;
+pub mod rebalances;
 pub mod seek;
 pub mod share;
 

@@ -10,6 +10,7 @@ use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use super::in_sync::{InSyncNeeds, is_under_replicated};
 use super::mirror::DescribedMirror;
 use super::usage::{Usage, UsageQuery, Usages};
+use crate::client::no_leader;
 use crate::client::offsets::{END, START};
 use crate::prelude::*;
 
@@ -23,6 +24,8 @@ pub struct ListQuery {
     pub retention: bool,
     /// The number of records.
     pub records: bool,
+    /// The timestamp of the newest record.
+    pub last_written: bool,
 }
 
 /// The number of offsets between the starts and the ends of a topic's partitions. A topic has fewer records
@@ -111,6 +114,10 @@ pub struct ListedTopic {
     pub retention: Option<Retention>,
     #[serde(flatten)]
     pub count: Option<RecordCount>,
+    /// The largest timestamp of its records, in UTC. It is `None` for an empty topic, or if it was not asked
+    /// for.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub last_written: Option<String>,
     #[serde(skip_serializing_if = "Option::is_none")]
     pub mirror: Option<DescribedMirror>,
 }
@@ -129,6 +136,7 @@ impl ListedTopic {
             usage: usages.of(&name, None),
             retention,
             count: None,
+            last_written: None,
             mirror: None,
             name,
             under_min_isr_partitions: NonZeroUsize::new(refusing),
@@ -143,6 +151,24 @@ impl ListedTopic {
                 .count(),
         }
     }
+}
+
+/// Returns the largest timestamp of each topic that has records. A partition without a leader is a gap,
+/// because it may have a larger one.
+async fn last_written(cluster: &mut Cluster, topics: &[MetadataResponseTopic]) -> BTreeMap<String, i64> {
+    for topic in topics {
+        if let Some(partition) = topic.partitions.iter().find(|partition| partition.leader_id.0 < 0) {
+            let _ = cluster.gaps.note::<()>(Err(no_leader(&name_of(topic), partition.partition_index)));
+        }
+    }
+
+    let mut newest = BTreeMap::new();
+    for ((topic, _), timestamp) in cluster.newest_timestamps(topics).await {
+        if let Ok(timestamp @ 0..) = timestamp {
+            newest.entry(topic).and_modify(|it: &mut i64| *it = timestamp.max(*it)).or_insert(timestamp);
+        }
+    }
+    newest
 }
 
 /// The topics, sorted by name.
@@ -161,13 +187,21 @@ pub async fn list(cluster: &mut Cluster, wanted: ListQuery) -> Outcome<Vec<Liste
     let mirrors = DescribedMirror::among(cluster, topics.iter().map(name_of).collect()).await;
     let mut mirrors = cluster.gaps.note(mirrors).unwrap_or_default();
     let counts = if wanted.records { RecordCount::of_each(cluster, &topics).await } else { Vec::new() };
+    let mut written =
+        if wanted.last_written { last_written(cluster, &topics).await } else { BTreeMap::new() };
 
     let mut counts = counts.into_iter();
     let listed = topics.iter().map(|topic| {
         let values = settings.remove(&name_of(topic)).map(|values| values.map_err(Error::from));
         let retention = values.and_then(|values| Retention::of(&cluster.gaps.note(values).ok()?));
         let mirror = mirrors.remove(&name_of(topic));
-        ListedTopic { count: counts.next(), mirror, ..ListedTopic::of(topic, &usages, retention, &needs) }
+        let last_written = written.remove(&name_of(topic)).map(super::deleted::time);
+        ListedTopic {
+            count: counts.next(),
+            last_written,
+            mirror,
+            ..ListedTopic::of(topic, &usages, retention, &needs)
+        }
     });
     let mut listed: Vec<_> = listed.collect();
     listed.sort_by(|a, b| a.name.cmp(&b.name));

@@ -1,11 +1,13 @@
 //! Turns lines into record batches. A separate thread reads lines. All waiting lines are sent together, one
 //! batch for each partition and request, so that typed lines are sent immediately and files are sent fast.
 
+pub mod copy;
 pub mod encoding;
 pub mod input;
 mod lines;
 mod newest;
 pub mod partitioner;
+mod retention;
 pub mod sender;
 pub mod single;
 
@@ -24,6 +26,7 @@ use tokio::sync::mpsc;
 use self::encoding::Encoding;
 use self::input::{Line, LineFormat, read_lines};
 use self::partitioner::Partitioner;
+use self::retention::Retention;
 use self::sender::{Sender, Written};
 
 /// Number of lines that are read ahead.
@@ -41,11 +44,15 @@ pub struct Settings {
     pub keep_partitions: bool,
     /// Headers that all records get, after their own.
     pub headers: Vec<(String, String)>,
+    /// Whether records get the present time, even if they have a timestamp.
+    pub new_timestamps: bool,
     pub compression: Codec,
     pub acks: Acks,
     /// The most bytes of a batch before compression, unless the topic's limit is lower.
     pub batch_bytes: usize,
     pub idempotent: bool,
+    /// Gets a warning about records that may not stay in the topic.
+    pub warn: fn(&str),
 }
 
 /// What has been sent so far.
@@ -64,6 +71,9 @@ pub struct Producer<'a> {
     sender: Sender,
     partitioner: Partitioner,
     encoding: Option<Encoding>,
+    /// Whether each record goes to the partition that it names.
+    keeps_partitions: bool,
+    retention: Retention,
     /// The most bytes of a batch.
     batch_bytes: usize,
     batches: BTreeMap<i32, BatchBuilder>,
@@ -90,13 +100,17 @@ impl<'a> Producer<'a> {
 
         // Without permission to read the configuration, a batch above the topic's limit is refused.
         let configs = sender.cluster.describe_configs(&Resource::Topic(settings.topic.clone())).await;
-        let limit = configs.unwrap_or_default().into_iter().find(|config| config.key == "max.message.bytes");
+        let configs = configs.unwrap_or_default();
+        let retention = if settings.new_timestamps { Retention::Unlimited } else { Retention::of(&configs) };
+        let limit = configs.into_iter().find(|config| config.key == "max.message.bytes");
         let limit = limit.and_then(|config| config.value?.parse().ok()).unwrap_or(usize::MAX);
 
         Ok(Self {
             partitioner: Partitioner::new(sender.partition_count(), available),
             sender,
             encoding: None,
+            keeps_partitions: settings.keep_partitions,
+            retention,
             batch_bytes: settings.batch_bytes.min(limit),
             batches: BTreeMap::new(),
             unsent_lines: None,
@@ -132,6 +146,7 @@ impl<'a> Producer<'a> {
                         (Ok(line), Some(encoding)) => encoding.encode(line).await,
                         (line, _) => line,
                     };
+                    let line = line.and_then(|line| self.check_age(&line).map(|()| line));
                     self.add(number, line).await?;
                 }
                 self.send().await?;
@@ -139,6 +154,23 @@ impl<'a> Producer<'a> {
             }
             Ok(self.sender.written())
         })
+    }
+
+    /// Refuses a record that the topic's retention would delete at once. If the retention is unknown, the
+    /// first old record gets a warning instead.
+    fn check_age(&mut self, line: &Line) -> Outcome {
+        let Some(timestamp) = line.timestamp.filter(|_| self.retention != Retention::Unlimited) else {
+            return Ok(());
+        };
+        let (topic, now_ms) = (&self.settings.topic, Clock::system().now_ms());
+        if self.retention.is_in_doubt(timestamp, now_ms) {
+            self.retention = Retention::Unlimited;
+            (self.settings.warn)(&format!(
+                "the retention of topic {topic:?} cannot be read, and it deletes older records at once; \
+                 --new-timestamps gives them the present time"
+            ));
+        }
+        self.retention.check(topic, timestamp, now_ms)
     }
 
     /// Adds a line. Sends the others first if a batch would become too large, or if the line is wrong.
@@ -161,7 +193,10 @@ impl<'a> Producer<'a> {
         }
 
         let record = NewRecord {
-            timestamp: line.timestamp.unwrap_or_else(|| Clock::system().now_ms()),
+            timestamp: line
+                .timestamp
+                .filter(|_| !self.settings.new_timestamps)
+                .unwrap_or_else(|| Clock::system().now_ms()),
             key: line.key.as_deref(),
             value: line.value.as_deref(),
             headers: &headers,
@@ -184,7 +219,7 @@ impl<'a> Producer<'a> {
     }
 
     fn partition_of(&mut self, line: &Line) -> Outcome<i32> {
-        if !self.settings.keep_partitions {
+        if !self.keeps_partitions {
             return Ok(self
                 .settings
                 .partition

@@ -15,7 +15,7 @@ use bytes::Bytes;
 use futures_util::future::ready;
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{BrokerId, LeaderEpoch, MaybeFuture, Offset, PartitionEpoch};
-use ketcd_log::{AppendOptions, Origin, ReadError};
+use ketcd_log::{AppendInfo, AppendOptions, Origin, ReadError};
 use ketcd_metadata::PartitionOutcome;
 use ketcd_metadata::image::{ClusterImage, ReplicaEntry};
 use ketcd_metadata::txn::partitions::PartitionChange;
@@ -161,7 +161,9 @@ impl Partition {
 
             let end = info.last_offset.advance(1);
             let committed = this.wait_until(|| this.check_committed(end, epoch, true));
-            let left = within.saturating_sub(this.clock.moment() - since);
+            let appended_at = this.clock.moment();
+            let info = AppendInfo { waits_since: Some(appended_at), ..info };
+            let left = within.saturating_sub(appended_at - since);
             match tokio::time::timeout(left, committed).await {
                 Ok(committed) => committed.map(|()| info).map_err(|error| this.producer_error(error)),
                 Err(_) => Err(PartitionError::TimedOut { partition: this.name.clone(), waited: within }),

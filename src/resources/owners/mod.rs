@@ -219,7 +219,7 @@ pub(super) fn listings(wanted: &Desired, present: &Current) -> BTreeMap<String, 
     });
     let users = wanted.users.keys().map(|name| subject::user(name));
     let plain = users.chain(wanted.acls.iter().map(subject::rule)).map(|subject| (subject, String::new()));
-    let others = plain.chain(values(&wanted.quotas, &wanted.broker_configs));
+    let others = plain.chain(values(&wanted.quotas, &wanted.broker_configs, &wanted.limits));
     let others = others.map(|(subject, identity)| (subject, Listing::Other(identity)));
     paused.map(|subject| (subject, Listing::Paused)).chain(released).chain(topics).chain(others).collect()
 }
@@ -230,15 +230,22 @@ pub(super) fn identities(present: &Current) -> BTreeMap<String, String> {
     let topics = present.topics.iter().map(|(name, topic)| (subject::topic(name), topic.id.to_string()));
     let users = present.users.keys().map(|name| subject::user(name));
     let plain = users.chain(present.acls.iter().map(subject::rule)).map(|subject| (subject, String::new()));
-    topics.chain(plain).chain(values(&present.quotas, &present.broker_configs)).collect()
+    topics.chain(plain).chain(values(&present.quotas, &present.broker_configs, &present.limits)).collect()
 }
 
-fn values(quotas: &Quotas, broker_configs: &super::Configs) -> Vec<(String, String)> {
+fn values(
+    quotas: &Quotas,
+    broker_configs: &super::Configs,
+    limits: &BTreeMap<String, super::Configs>,
+) -> Vec<(String, String)> {
     let quotas = quotas.iter().flat_map(|(entity, quotas)| {
         quotas.iter().map(|(name, value)| (subject::quota(entity, name), value.to_string()))
     });
     let configs = broker_configs.iter().map(|(key, value)| (subject::broker_config(key), value.clone()));
-    quotas.chain(configs).collect()
+    let limits = limits.iter().flat_map(|(prefix, limits)| {
+        limits.iter().map(|(name, value)| (subject::limit(prefix, name), value.clone()))
+    });
+    quotas.chain(configs).chain(limits).collect()
 }
 
 /// The subjects of a user's credentials, and of the ACLs and quotas that it has.

@@ -258,6 +258,7 @@ impl ConnectionTask {
         }
 
         if budget.sent_bytes < before {
+            self.connection.client.count_sent(before - budget.sent_bytes);
             self.sent_anything = true;
             self.last_traffic = now;
             self.unread_since = None;

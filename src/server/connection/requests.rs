@@ -75,7 +75,9 @@ impl ConnectionTask {
     pub(super) fn is_muted(&mut self) -> bool {
         let pause = self.pipeline.take_pause();
         if !pause.is_zero() {
-            self.muted_until = self.muted_until.max(self.now + pause);
+            let before = self.muted_until.max(self.now);
+            self.muted_until = before.max(self.now + pause);
+            self.connection.client.count_throttled(self.muted_until - before);
         }
         self.muted_until > self.now && !self.next_has_memory()
     }

@@ -9,6 +9,7 @@ use std::net::SocketAddr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use axum::Extension;
 use axum::extract::{RawQuery, State};
 use axum::http::{HeaderMap, StatusCode, header};
 use axum::response::{IntoResponse, Json, Response};
@@ -17,10 +18,11 @@ use axum::{Router, middleware};
 use futures_util::future::BoxFuture;
 use ketcd_base::net::loopback;
 use ketcd_base::telemetry::exposition::Format;
-use ketcd_base::telemetry::metrics;
+use ketcd_base::telemetry::metrics::{self, KafkaNames};
 use ketcd_base::types::task;
 use ketcd_base::types::text::printable;
 use ketcd_protocol::apis;
+use ketcd_protocol::error::ErrorCode;
 use ketcd_security::tls::Tls;
 use rustls::ServerConfig;
 use serde::Serialize;
@@ -29,7 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::access::{AdminAccess, Sockets};
+use self::access::{AdminAccess, Admission, Sockets};
 use super::listener::{self, ServerError};
 
 /// The probes of Kubernetes and similar systems.
@@ -95,6 +97,11 @@ pub trait AdminSource: Send + Sync + 'static {
     /// Updates metrics that have to be collected from other systems. The scrape waits for it.
     fn before_metrics(&self) -> BoxFuture<'_, ()> {
         Box::pin(std::future::ready(()))
+    }
+
+    /// Whether clients log in. The metrics then name users only to a reader with a token.
+    fn has_logins(&self) -> bool {
+        true
     }
 
     /// The version of this broker.
@@ -223,7 +230,11 @@ fn lines(checks: &[Check], well: bool) -> String {
     text
 }
 
-async fn metrics_text(State(source): Source, headers: HeaderMap) -> Response {
+async fn metrics_text(
+    State(source): Source,
+    Extension(admission): Extension<Admission>,
+    headers: HeaderMap,
+) -> Response {
     // A scrape may take a core for a while, so they take turns.
     static SCRAPES: Semaphore = Semaphore::const_new(2);
     let turn = SCRAPES.acquire().await;
@@ -236,10 +247,16 @@ async fn metrics_text(State(source): Source, headers: HeaderMap) -> Response {
         Format::Prometheus
     };
 
+    let shows_users = admission == Admission::Token || !source.has_logins();
+    let names = KafkaNames {
+        api: apis::name,
+        error: |code| ErrorCode::from_code(code).map_or("UNKNOWN", ErrorCode::name),
+    };
+
     // The coordinators complete their writes on this thread, so commits would wait for the rendering.
     let rendered = task::spawn_blocking(move || {
         let _turn = turn;
-        metrics::render(format, apis::name)
+        metrics::render(format, names, shows_users)
     });
     match rendered.await {
         Ok(Ok(text)) => ([(header::CONTENT_TYPE, format.content_type())], text).into_response(),

@@ -203,7 +203,7 @@ fn why_command_shows_leader_and_replicas_of_partition() {
     assert_eq!((&replica["member"], &replica["standing"]), (&json!("isr"), &json!("counts")), "{report}");
     let missing = why("1");
     assert!(missing.code == 1 && missing.stderr.contains("has 1 partition"), "{missing:?}");
-    let unnamed = run(&["why", "nothing", "--etcd", etcd, "--timeout", "1m"]);
+    let unnamed = run(&["why", topic, "--etcd", etcd, "--timeout", "1m"]);
     assert!(unnamed.code == 2 && unnamed.stderr.contains("TOPIC-NUMBER"), "{unnamed:?}");
 }
 

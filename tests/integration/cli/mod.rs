@@ -30,6 +30,7 @@ mod prune;
 mod replicas;
 mod retention;
 mod schemas;
+mod sharing;
 mod snapshot;
 mod tiered;
 mod transactions;

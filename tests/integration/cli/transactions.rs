@@ -100,3 +100,21 @@ fn open_transactions_are_listed_described_and_aborted() {
     broker.run(&["txn", "abort", ongoing, "--yes"]).ok();
     assert_ne!(state(ongoing).as_deref(), Some("Ongoing"));
 }
+
+#[test]
+fn copy_leaves_out_aborted_and_open_transactions_whose_age_is_a_metric() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    let run = |words: &str| broker.run(&words.split(' ').collect::<Vec<_>>());
+    let oldest_open = || broker.metric("ketcd_transaction_oldest_open_seconds");
+    // The first request creates the topic of the coordinator.
+    assert_eq!(run("txn describe unknown").code, 1);
+    block_on(async { write(&mut broker.peer().await, "aborted", "t", 12).await });
+    run("txn abort aborted --yes").ok();
+    harness::eventually_blocking("the abort is complete", || oldest_open() == 0.0);
+    broker.run_with(&["topic", "produce", "t"], "committed\n").ok();
+    block_on(async { write(&mut broker.peer().await, "open", "t", 12).await });
+
+    run("topic copy t copy --new-timestamps").ok();
+    assert_eq!(run("topic consume copy --until end").ok(), "committed\n");
+    assert!(oldest_open() > 0.0);
+}

@@ -6,10 +6,10 @@ use futures_util::future::join_all;
 use harness::store::Server;
 use harness::{TIMEOUT, eventually, in_time};
 use ketcd::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
-use ketcd::metadata::inspect::{Entry, StoredCluster};
+use ketcd::metadata::inspect::StoredCluster;
 use ketcd::metadata::txn::partitions::{PartitionChange, Precondition};
 use ketcd::metadata::{
-    AUDIT_ENTRIES_KEPT, ConnectionOptions, DeletionStep, Metadata, MetadataError, NewTopic, PartitionOutcome,
+    AUDIT_BYTES_KEPT, ConnectionOptions, DeletionStep, Metadata, MetadataError, NewTopic, PartitionOutcome,
 };
 use ketcd::types::{BrokerId, LeaderEpoch, PartitionEpoch, TopicId, TopicName};
 
@@ -348,30 +348,21 @@ async fn producer_ids_are_unique(server: &mut Server) {
     brokers[0].until("a prefetched block", |metadata| metadata.try_next_producer_id().is_some()).await;
 }
 
-/// The audit trail, once its newest entry has number `newest`.
-async fn audited(stored: &StoredCluster, newest: i64) -> Vec<Entry> {
-    let newest = format!("audit/{newest:020}");
-    eventually("the newest entry", async || {
-        let (entries, _) = stored.list("audit/").await.unwrap();
-        entries.last().is_some_and(|entry| entry.key.ends_with(&newest)).then_some(entries)
-    })
-    .await
-}
-
 async fn the_audit_trail_is_sequential_and_bounded(server: &mut Server) {
     let broker = Broker::start(&server.endpoint(), 1).await;
-    let stored = stored(server);
-    for n in 0..1_050 {
-        broker.metadata.audit("User:a", &format!("change {n}"), n);
-        if n % 500 == 499 {
-            // The queue is bounded: give the writer time, as real changes do.
-            audited(&stored, n).await;
-        }
-    }
-    let entries = audited(&stored, 1_049).await;
-    assert_eq!(entries.len() as u64, AUDIT_ENTRIES_KEPT);
-    let value = entries[0].value.as_ref().unwrap();
-    assert_eq!((&value["what"], &value["broker"]), (&"change 50".into(), &1.into()));
+    // Each of these characters takes six bytes in etcd.
+    let filler = "\u{1}".repeat(2_400);
+    let written = i64::try_from(AUDIT_BYTES_KEPT / 14_000).unwrap();
+    (0..written).for_each(|n| broker.metadata.add_to_trail("User:a", &filler, n));
+
+    let trail = eventually("the newest entry", async || {
+        let trail = broker.metadata.audit_trail(|_| true, usize::MAX).await.unwrap();
+        trail.entries.back().is_some_and(|entry| entry.revision == written - 1).then_some(trail.entries)
+    });
+    let kept: Vec<i64> = trail.await.iter().map(|entry| entry.revision).collect();
+    let kept_bytes = kept.len() * 14_400;
+    assert!((AUDIT_BYTES_KEPT / 100 * 95..=AUDIT_BYTES_KEPT).contains(&kept_bytes), "{kept_bytes}");
+    assert!(kept.iter().copied().eq(kept[0]..written));
     assert_eq!(broker.metadata.counters().audit_dropped, 0);
 }
 

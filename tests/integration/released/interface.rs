@@ -17,6 +17,9 @@ const ANSWERS: &str = "answers.txt";
 /// e5fee00 listed this key among those with an effect, but never used its value. It is still accepted.
 const NEVER_READ: &str = "stale.reads";
 
+/// The admin token does not open the history, so this route has these fields only for a user.
+const ONLY_FOR_USERS: (&str, &str) = ("route /api/why?topic=records&partition=0", ".audit[]");
+
 /// Commands whose output with `-o json` is collected, from the releases that have them.
 const QUERIES: &[&str] = &[
     "acl list",
@@ -87,6 +90,13 @@ impl Interface {
     fn add(&mut self, subject: &str, names: impl IntoIterator<Item = impl Into<String>>) {
         for name in names {
             self.0.entry(subject.to_owned()).or_default().insert(name.into());
+        }
+    }
+
+    /// Removes the names with a prefix from a subject.
+    fn remove(&mut self, (subject, prefix): (&str, &str)) {
+        if let Some(names) = self.0.get_mut(subject) {
+            names.retain(|name| !name.starts_with(prefix));
         }
     }
 
@@ -245,7 +255,8 @@ pub async fn write_answers(release: &Release, program: &Path) {
 async fn apis_fields_routes_and_metrics_of_every_release_exist() {
     for release in Release::all() {
         let broker = release.open();
-        let released = Interface::read(&release.file(ANSWERS));
+        let mut released = Interface::read(&release.file(ANSWERS));
+        released.remove(ONLY_FOR_USERS);
         // Some figures appear only after the first measurement, or when a coordinator has loaded its
         // partitions.
         eventually("nothing of the release is missing", async || {

@@ -65,6 +65,29 @@ tests:
           - {labels: '{alertname="KetcdCertificateExpires"}', value: 1}
           - {labels: '{alertname="KetcdDiskNearlyFull"}', value: 1}
           - {labels: '{alertname="KetcdGroupFallsBehind"}', value: 1}
+          - {labels: '{alertname="KetcdGroupStandsStill"}', value: 1}
+  - name: one full disk of two, a dead consumer whose lag no longer grows, and a prefix near its limit
+    interval: 1m
+    input_series:
+      - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="new", directory="/a"}', values: 10x90}
+      - {series: 'ketcd_log_directory_size_bytes{namespace="a", pod="new", directory="/a"}', values: 990x90}
+      - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="new", directory="/small"}', values: 60x90}
+      - {series: 'ketcd_log_directory_size_bytes{namespace="a", pod="new", directory="/small"}', values: 40x90}
+      - {series: 'ketcd_log_size_bytes{namespace="a", pod="new"}', values: 1030x90}
+      - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="old", directory="/a"}', values: 10x90}
+      - {series: 'ketcd_log_directory_free_bytes{namespace="a", pod="old", directory="/b"}', values: 600x90}
+      - {series: 'ketcd_log_size_bytes{namespace="a", pod="old"}', values: 1390x90}
+      - {series: 'ketcd_group_total_lag{namespace="a", group="dead"}', values: 0x5 5000x85}
+      - {series: 'ketcd_group_total_lag{namespace="a", group="catching-up"}', values: 9000-10x90}
+      - {series: 'ketcd_warnings{namespace="a", pod="new", kind="prefix_nearly_full"}', values: 1x90}
+    promql_expr_test:
+      - expr: count by (alertname, pod, directory, group) (ALERTS{alertstate="firing"})
+        eval_time: 80m
+        exp_samples:
+          - {labels: '{alertname="KetcdDiskNearlyFull", pod="new", directory="/a"}', value: 1}
+          - {labels: '{alertname="KetcdDiskNearlyFull", pod="old", directory="/a"}', value: 1}
+          - {labels: '{alertname="KetcdGroupStandsStill", group="dead"}', value: 1}
+          - {labels: '{alertname="KetcdPrefixNearItsLimit", pod="new"}', value: 1}
   - name: tiered storage, with one alert for a store that fails on all brokers, and none for a short outage
     interval: 1m
     input_series:

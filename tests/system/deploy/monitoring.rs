@@ -63,10 +63,12 @@ async fn exported() -> Option<BTreeSet<String>> {
         ),
     ]);
     broker.start();
-    // Some samples exist only after an event: a request, an error, a committed offset.
+    // Some samples exist only after an event: a request, an error, a record, a rebalance and a committed
+    // offset.
     broker.run(&["topic", "create", "orders"]).ok();
     assert_ne!(broker.run(&["topic", "create", "orders"]).code, 0, "it exists");
-    broker.run(&["group", "seek", "billing", "--topic", "orders", "--to-latest", "--yes"]).ok();
+    broker.run_with(&["topic", "produce", "orders"], "tea\n").ok();
+    broker.run(&["topic", "consume", "orders", "--group", "billing", "--from", "start", "-n", "1"]).ok();
     let text = broker.admin("/metrics").1 + &get(&format!("127.0.0.1:{}", etcd.port()), "/metrics");
     let samples = text.lines().filter(|line| !line.starts_with('#'));
     Some(samples.filter_map(|line| line.split(['{', ' ']).next()).map(str::to_owned).collect())

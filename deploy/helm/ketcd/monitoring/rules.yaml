@@ -156,16 +156,30 @@ spec:
             summary: "A certificate of {{ $labels.pod }} has {{ $value | humanize }} days left"
             description: "Renew it. `ketcd cluster health` names it, and says if a renewed one cannot be used."
         - alert: KetcdDiskNearlyFull
-          # Less than 15 % of a broker's space for logs is free. Clients notice nothing yet.
+          # Less than 15 % of a log directory's space for logs is free. Clients notice nothing yet.
           expr: |
-            sum by (namespace, job, pod) (ketcd_log_directory_free_bytes)
-              / (sum by (namespace, job, pod) (ketcd_log_directory_free_bytes) + sum by (namespace, job, pod) (ketcd_log_size_bytes)) < 0.15
+            ketcd_log_directory_free_bytes / (ketcd_log_directory_free_bytes + ketcd_log_directory_size_bytes) < 0.15
+              # A broker of 0.7.0 reports only the size of all its logs, so each of its directories counts with an equal part.
+              or (ketcd_log_directory_free_bytes unless ketcd_log_directory_size_bytes) / (
+                ketcd_log_directory_free_bytes + on (namespace, job, pod) group_left ()
+                  sum by (namespace, job, pod) (ketcd_log_size_bytes) / count by (namespace, job, pod) (ketcd_log_directory_free_bytes)
+              ) < 0.15
           for: 5m
           labels:
             severity: warning
           annotations:
             runbook: docs/failures.md#a-disk-is-full
-            summary: "The disk of {{ $labels.pod }} has {{ $value | humanizePercentage }} left"
+            summary: "The disk of {{ $labels.directory }} on {{ $labels.pod }} has {{ $value | humanizePercentage }} left"
+        - alert: KetcdPrefixNearItsLimit
+          # The topics of a prefix have used 80 % of their limit of bytes on a broker, or more.
+          expr: sum by (namespace, job, pod) (ketcd_warnings{kind=~"prefix_nearly_full|prefix_full"}) > 0
+          for: 1m
+          labels:
+            severity: warning
+          annotations:
+            runbook: docs/sharing.md#limit-the-bytes
+            summary: "A prefix of topics is near or over its limit of bytes on {{ $labels.pod }}"
+            description: "`ketcd cluster health` names the prefix. Above the limit, the broker refuses writes to its topics."
         - alert: KetcdMemoryMapsNearLimit
           # A broker uses more than 70 % of the memory maps that `vm.max_map_count` allows.
           expr: ketcd_process_memory_maps / ketcd_process_memory_maps_max > 0.7
@@ -186,6 +200,17 @@ spec:
           annotations:
             runbook: docs/failures.md#a-consumer-gets-nothing-or-falls-behind
             summary: "The group {{ $labels.group }} is {{ $value }} records behind, and more each minute"
+        - alert: KetcdGroupStandsStill
+          # A group's lag is above 1,000 records and has not fallen for an hour, so its consumers are probably dead.
+          expr: |
+            sum by (namespace, job, group) (ketcd_group_total_lag) > 1000
+              and sum by (namespace, job, group) (resets(ketcd_group_total_lag[15m])) == 0
+          for: 45m
+          labels:
+            severity: warning
+          annotations:
+            runbook: docs/failures.md#a-consumer-gets-nothing-or-falls-behind
+            summary: "The group {{ $labels.group }} is {{ $value }} records behind, and does not catch up"
         # With the metrics of kube-state-metrics, for the CronJob that is named after the brokers.
         - alert: KetcdBackupFails
           # On Kubernetes, the hourly backup of the metadata has failed or has not run. The alert needs kube-state-metrics.

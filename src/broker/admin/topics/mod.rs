@@ -98,6 +98,7 @@ impl Admin {
         }
         let deadline = Instant::now() + timeout;
         let _turn = self.collisions.lock(&spec.name).await;
+        let limited_turn = self.turn_under_limits(&spec.name).await;
         if let CreationMode::Validate(validated) = mode.into() {
             let topic = self.new_topic(&spec).await?;
             if !is_internal(&spec.name) {
@@ -110,6 +111,7 @@ impl Admin {
         let metadata = self.cx.metadata.clone();
         let topic = created.clone();
         let written = room.hold_during(async move { metadata.create_topic(topic).await }).await;
+        drop(limited_turn);
         let revision = written.map_err(|error| match error {
             MetadataError::AlreadyExists { .. } => exists(&created.name),
             error => error.into(),
@@ -118,7 +120,8 @@ impl Admin {
         let partitions = words::count(created.assignment.len(), "partition");
         let done = if created.replaces_revision > 0 { "brought back" } else { "created" };
         let kind = if created.mirror.is_some() { "mirror" } else { "topic" };
-        let what = format!("{done} {kind} {} with {partitions}", created.name);
+        let settings = created.configs.iter().map(|(key, value)| format!(", {key}={value}"));
+        let what = format!("{done} {kind} {} with {partitions}{}", created.name, String::from_iter(settings));
         self.audit_topic(&spec.who, spec.is_one_of_many, &what, revision);
         self.cx.wait_until_applied(revision, deadline.duration_since(Instant::now())).await?;
         Ok(created)
@@ -215,7 +218,9 @@ impl Admin {
         let id = new_id.or_else(|| TopicId::new(random::uuid())).unwrap_or(TopicId::ZERO);
         let replaces_revision = adoption.as_ref().map_or(0, |adoption| adoption.replaces_revision);
         let adopts_logs_from = adoption.map(|adoption| adoption.leader_epoch);
-        Ok(NewTopic { id, name, assignment, configs, adopts_logs_from, replaces_revision, mirror })
+        let topic = NewTopic { id, name, assignment, configs, adopts_logs_from, replaces_revision, mirror };
+        self.check_limits_of_new(&image, &topic)?;
+        Ok(topic)
     }
 
     pub(super) fn audit_topic(&self, who: &str, is_one_of_many: bool, what: &str, revision: i64) {
@@ -287,10 +292,14 @@ impl Admin {
     ) -> Result<(), ApiError> {
         let deadline = Instant::now() + timeout;
         let mode = mode.into();
-        let revision = loop {
+        let (revision, before) = loop {
+            let _turn = self.turn_under_limits(name).await;
             let image = self.image_to_place_by().await;
             let topic = image.topic(name).ok_or(ErrorCode::UnknownTopicOrPartition)?;
             let assignment = self.replicas_to_add(&image, topic, count, added.as_ref()).await?;
+            image.check_partition_limits(name, assignment.len())?;
+            let factor = assignment.iter().map(Vec::len).min().unwrap_or(0);
+            Self::check_limits_of_replicas(&image, &topic.name, None, factor)?;
             let replicas = NewReplicas::of(&assignment);
             if let CreationMode::Validate(validated) = &mode {
                 return self.replica_limit.validate(&replicas, validated);
@@ -321,10 +330,10 @@ impl Admin {
                     continue;
                 }
             }
-            break created?;
+            break (created?, before);
         };
 
-        self.cx.audit(who, format!("raised topic {name} to {count} partitions"), revision);
+        self.cx.audit(who, format!("raised topic {name} from {before} to {count} partitions"), revision);
         Ok(self.cx.wait_until_applied(revision, deadline.duration_since(Instant::now())).await?)
     }
 

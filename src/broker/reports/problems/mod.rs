@@ -10,6 +10,7 @@
 
 mod disks;
 mod etcd;
+mod limits;
 mod logs;
 pub(super) mod mirrors;
 mod placement;
@@ -57,6 +58,7 @@ impl Reports {
         warnings.extend(self.records_set_aside());
         warnings.extend(self.many_producers());
         warnings.extend(self.compaction_behind());
+        warnings.extend(limits::of_prefixes(&self.cx.prefix_sizes.all()));
         warnings.extend(self.cx.health.found(Severity::Warning));
         warnings
     }

@@ -9,6 +9,7 @@ mod member;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
+use clap::builder::ArgPredicate;
 use ketcd_base::types::{Clock, Moment};
 use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::Isolation;
@@ -31,7 +32,7 @@ use crate::signals::StopSignals;
 #[command(after_help = "\
 Examples:
   ketcd topic consume hello --from start
-  ketcd topic consume orders --from 10m --exit-at-end -o json
+  ketcd topic consume orders --from 2h --until 1h -o json
   ketcd topic consume orders --group readers --read-committed --decode --schema-registry http://localhost:8081
   ketcd topic consume orders --from -5 -e -f '%p:%o %T %k=%s\\n'
 
@@ -43,8 +44,18 @@ pub struct ConsumeArgs {
     #[arg(value_name = "TOPIC")]
     pub topic: String,
     /// Where to start: start, end, OFFSET, -N (the last N), @MILLIS, RFC 3339 time, or an age such as 10m
-    #[arg(long, value_name = "WHERE", default_value = "end", allow_hyphen_values = true)]
+    #[arg(
+        long,
+        value_name = "WHERE",
+        default_value = "end",
+        default_value_if("until", ArgPredicate::IsPresent, "start"),
+        allow_hyphen_values = true
+    )]
     pub from: Start,
+    /// Stop before this position, or at the end that the topic has when the command starts; --from is then
+    /// start by default
+    #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
+    pub until: Option<Start>,
     /// The same as --from start
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,
@@ -95,6 +106,7 @@ impl ConsumeArgs {
         Self {
             topic,
             from: Start::End,
+            until: None,
             from_beginning: false,
             group: None,
             partition: Vec::new(),
@@ -164,7 +176,16 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
         message!("warning: partitions are not read while they have no leader: see ketcd cluster health");
     }
 
-    let ends = places.iter().map(|(partition, place)| (*partition, place.end)).collect();
+    let ends = match args.until {
+        Some(until) => {
+            let until = retry_with_failover(cluster.timeout, async || {
+                let topic = cluster.topic(&args.topic).await?;
+                until.resolve(&mut cluster, &topic, &args.partition).await
+            });
+            Some(until.await?.into_iter().map(|(partition, it)| (partition, it.offset.min(it.end))).collect())
+        }
+        None => args.exit_at_end.then(|| places.iter().map(|(partition, it)| (*partition, it.end)).collect()),
+    };
     let next = places.into_iter().map(|(partition, place)| (partition, place.offset)).collect();
     let printer = Printer {
         left: args.count.unwrap_or(u64::MAX),
@@ -176,11 +197,12 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
         bytes: 0,
     };
     let mut consumer = Consumer {
-        reader: TopicReader::new(topic, next, args.exit_at_end.then_some(ends), printer),
+        reader: TopicReader::new(topic, next, ends, printer),
         // The records themselves show the progress on a terminal.
         meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
         says_that_it_waits: std::io::stderr().is_terminal()
             && !args.exit_at_end
+            && args.until.is_none()
             && args.idle_timeout.is_none(),
         idle: args.idle_timeout.map(|limit| IdleTimeout::new(limit, cluster.timeout)),
     };

@@ -6,10 +6,10 @@ use ketcd_config::GroupConfig;
 use ketcd_protocol::error::ErrorCode;
 
 use super::member::{Member, Waiting};
-use super::rebalance::Reason;
 use super::{ClassicGroup, Phase};
 use crate::group::command::{JoinGroup, JoinGroupResponse, JoinedMember, Name, Protocol, Response};
 use crate::group::context::{Context, Ticket};
+use crate::group::rebalances::Reason;
 use crate::group::timers::TimerKey;
 
 /// Checks that do not depend on the group. They run before the group lookup, for both kinds of group.

@@ -4,9 +4,9 @@ use ketcd_base::info;
 use ketcd_protocol::error::ErrorCode;
 
 use super::ClassicGroup;
-use super::rebalance::{Reason, client_reason};
 use crate::group::command::MemberIdentity;
 use crate::group::context::Context;
+use crate::group::rebalances::{Reason, client_reason};
 
 impl ClassicGroup {
     /// LeaveGroup. Returns the result for each member; one rebalance follows for all. A static member may be
@@ -16,7 +16,7 @@ impl ClassicGroup {
             leavers.iter().map(|leaver| self.leave_one(context, leaver).err().unwrap_or_default()).collect();
         let mut results = leavers.iter().zip(&errors);
         if let Some((gone, _)) = results.find(|(_, error)| **error == ErrorCode::None) {
-            let reason = Reason::by("members leave", &gone.member, gone.reason.as_deref());
+            let reason = Reason::by("a member leaves", &gone.member, gone.reason.as_deref());
             self.after_removal(context, &reason);
         }
         errors

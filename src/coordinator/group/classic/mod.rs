@@ -42,7 +42,6 @@ use ketcd_protocol::error::ErrorCode;
 
 pub use self::join::join_error;
 pub use self::member::{Member, Waiting};
-use self::rebalance::Reason;
 pub use self::rebalance::select_protocol;
 pub use self::size::protocols_bytes;
 use super::command::{GroupState, JoinGroupResponse, Name, SyncGroupResponse};
@@ -51,6 +50,7 @@ use super::counts::{self, Counts};
 use super::records::{GroupValue, Record};
 use super::timers::TimerKey;
 use crate::group::command::Response;
+use crate::group::rebalances::{Reason, Rebalances};
 
 /// A new member is removed if its JoinGroup request has waited this long for the rebalance, so that clients
 /// that reconnect repeatedly do not leave dead members behind. This is Kafka's
@@ -94,6 +94,7 @@ pub struct ClassicGroup {
     /// Whether the group is new, and [`ClassicGroup::write`] has not written it yet. If its first join is
     /// refused, such a group can be dropped without a tombstone.
     unwritten: bool,
+    pub rebalances: Rebalances,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -16,6 +16,7 @@ use super::member::Waiting;
 use super::{ClassicGroup, Phase};
 use crate::group::command::{Name, Protocol, Response};
 use crate::group::context::Context;
+use crate::group::rebalances::Reason;
 use crate::group::timers::TimerKey;
 
 /// Number of quiet periods in the initial rebalance delay.
@@ -28,33 +29,6 @@ const QUIET_MS_MIN: Millis = 100;
 /// Minimum time before an empty join phase is repeated, whatever the rebalance timeout of the members (0 is
 /// allowed).
 const RETRY_MS_MIN: Millis = 1000;
-
-/// Maximum logged length of a client's reason. Kafka's own clients cut it to the same length (KIP-800).
-const REASON_LEN_MAX: usize = 255;
-
-/// Why a rebalance begins, for the log.
-pub(super) struct Reason<'a> {
-    what: &'static str,
-    member: &'a str,
-    client: Option<&'a str>,
-}
-
-impl<'a> Reason<'a> {
-    /// A reason without a member.
-    pub(super) const fn of(what: &'static str) -> Self {
-        Self { what, member: "", client: None }
-    }
-
-    /// What `member` did, and the reason that its client gave.
-    pub(super) const fn by(what: &'static str, member: &'a str, client: Option<&'a str>) -> Self {
-        Self { what, member, client }
-    }
-}
-
-/// The client's reason, truncated, or Kafka's default text.
-pub(super) fn client_reason(reason: Option<&str>) -> String {
-    reason.map_or_else(|| "not provided".to_owned(), |reason| reason.chars().take(REASON_LEN_MAX).collect())
-}
 
 impl ClassicGroup {
     /// Starts a rebalance. If one is in progress, ends its join phase once all members have joined.
@@ -69,15 +43,7 @@ impl ClassicGroup {
     /// All members have to join again. Members that wait for their assignment are answered with
     /// REBALANCE_IN_PROGRESS.
     pub(super) fn prepare_rebalance(&mut self, context: &mut Context<'_>, reason: &Reason<'_>) {
-        info!(
-            group = %self.group,
-            generation = self.generation,
-            state = self.state().name(),
-            reason = reason.what,
-            member = reason.member,
-            client_reason = client_reason(reason.client),
-            "rebalance started"
-        );
+        self.rebalances.begin(&self.group, self.generation, reason, context.now.wall_ms);
         if matches!(self.phase, Phase::Completing { .. }) {
             self.reset_assignments(context);
         }

@@ -8,6 +8,7 @@
 
 use std::collections::BTreeSet;
 
+use ketcd_base::info;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::consumer_protocol::{self, Subscription};
 
@@ -20,6 +21,7 @@ use crate::group::command::{
 };
 use crate::group::context::{Context, Ticket};
 use crate::group::heartbeats::{Refused, sorted_names};
+use crate::group::rebalances::Reason;
 use crate::group::records::{ClassicMemberValue, ConsumerMemberValue};
 
 /// Maximum number of member ids that a group remembers until their first use. A client uses its id
@@ -89,8 +91,12 @@ impl ConsumerGroup {
         let owned = by_topic_id(context.image, &subscription.owned);
         let metadata = self.metadata_of(&id, request, subscription);
         let is_changed = self.members.get(&id).is_none_or(|known| known.metadata != metadata);
+        let joins = !self.members.contains_key(&id);
+        if joins {
+            info!(group = %self.group, member = %id, "member joins with the classic protocol");
+        }
         let changed = is_changed && self.set_metadata(context, &id, metadata, None);
-        self.follow_topics(context, changed);
+        self.follow_topics(context, changed.then(|| Reason::of_subscription(&id, joins)));
         self.disarm_classic(context, &id);
         let generation = if downgrade {
             self.conversion = Some(PendingConversion::Classic { without: Vec::new() });
@@ -201,7 +207,7 @@ impl ConsumerGroup {
         let id = self.classic_member(&request.member, instance, request.generation)?.id.clone();
         self.arm_session(context, &id);
         if self.is_stale {
-            self.follow_topics(context, false);
+            self.follow_topics(context, None);
             self.maybe_assign(context);
         }
         let Some(member) = self.members.get(&id) else { return Err(ErrorCode::UnknownMemberId) };
@@ -222,7 +228,7 @@ impl ConsumerGroup {
     pub fn leave(&mut self, context: &mut Context<'_>, leavers: &[MemberIdentity]) -> Vec<ErrorCode> {
         let found: Vec<_> = leavers.iter().map(|leaver| self.leaver(leaver).cloned()).collect();
         let gone: BTreeSet<Name> = found.iter().flatten().cloned().collect();
-        self.remove_members(context, gone.into_iter().collect());
+        self.remove_members(context, gone.into_iter().collect(), "a member leaves");
         found.into_iter().map(|found| found.err().map_or(ErrorCode::None, Into::into)).collect()
     }
 

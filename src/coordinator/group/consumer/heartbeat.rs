@@ -1,6 +1,8 @@
 //! ConsumerGroupHeartbeat: a member joins, renews its session, changes its subscription or reconciles its
 //! assignment.
 
+use ketcd_base::info;
+
 use super::ConsumerGroup;
 use super::admit::Admitted;
 use super::member::{LEAVE_STATIC, Member, without_epochs};
@@ -11,6 +13,7 @@ use crate::group::command::{
 };
 use crate::group::context::Context;
 use crate::group::heartbeats::{Refused, sorted_names};
+use crate::group::rebalances::Reason;
 use crate::group::records::{ConsumerMemberValue, ConsumerRecord};
 
 type Response = ConsumerGroupHeartbeatResponse;
@@ -64,7 +67,7 @@ impl ConsumerGroup {
         if request.epoch == LEAVE_STATIC {
             self.leave_temporarily(context, &id);
         } else {
-            self.remove_members(context, vec![id.clone()]);
+            self.remove_members(context, vec![id.clone()], "a member leaves");
         }
         Ok(Response { member: Some(id), epoch: request.epoch, ..Response::default() })
     }
@@ -84,11 +87,18 @@ impl ConsumerGroup {
         {
             self.replace_static(context, instance, &id);
         }
+        let joins = request.epoch == 0;
+        if joins {
+            let ConsumerGroupHeartbeat { instance, client_id, client_host, .. } = request;
+            let instance = instance.as_deref();
+            info!(group = %self.group, member = %id, instance, %client_id, %client_host, "member joins");
+        }
         let changed_metadata = changed(self.members.get(&id), request);
         let subscription_changed =
             changed_metadata.is_some_and(|metadata| self.set_metadata(context, &id, metadata, matched));
         let matches_changed = self.refresh_patterns(context, visible);
-        self.follow_topics(context, subscription_changed || matches_changed);
+        let change = subscription_changed.then(|| Reason::of_subscription(&id, joins));
+        self.follow_topics(context, change.or(matches_changed.then_some(Reason::TOPICS)));
         self.maybe_assign(context);
         let assignment_changed = self.reconcile(context, &id, subscription_changed, request.owned.as_ref());
         self.arm_session(context, &id);

@@ -1,6 +1,7 @@
 //! Removal of members: they leave, an admin client removes them, or they are fenced because their session or
 //! rebalance timeout expired.
 
+use ketcd_base::info;
 use ketcd_base::types::Millis;
 
 use super::ConsumerGroup;
@@ -8,6 +9,7 @@ use super::member::{LEAVE_STATIC, Member, MemberState, Owned};
 use super::migrate::PendingConversion;
 use crate::group::command::Name;
 use crate::group::context::Context;
+use crate::group::rebalances::Reason;
 use crate::group::records::{ConsumerRecord, Record};
 use crate::group::timers::TimerKey;
 
@@ -37,28 +39,32 @@ impl ConsumerGroup {
 
     /// Handles an expired deadline of this group.
     pub fn on_timer(&mut self, context: &mut Context<'_>, key: &TimerKey) {
-        let fenced = match key {
+        let (fenced, why) = match key {
             TimerKey::Assignment(_) => {
                 // The target is computed from the present topics, so the group epoch must reflect them too.
-                self.follow_topics(context, false);
-                self.maybe_assign(context);
-                None
+                self.follow_topics(context, None);
+                return self.maybe_assign(context);
             }
-            TimerKey::ConsumerSession(_, member) => self.members.get(member),
-            TimerKey::ConsumerRebalance(_, member) => {
-                self.members.get(member).filter(|known| known.current.state == MemberState::Unrevoked)
-            }
-            TimerKey::ConsumerClassic(_, member) => self.members.get(member).filter(|m| m.is_classic()),
-            _ => None,
+            TimerKey::ConsumerSession(_, member) => (self.members.get(member), "a session ended"),
+            TimerKey::ConsumerRebalance(_, member) => (
+                self.members.get(member).filter(|known| known.current.state == MemberState::Unrevoked),
+                "a member did not give up its partitions in time",
+            ),
+            TimerKey::ConsumerClassic(_, member) => (
+                self.members.get(member).filter(|known| known.is_classic()),
+                "a member did not join or sync in time",
+            ),
+            _ => return,
         };
         if let Some(id) = fenced.map(|member| member.id.clone()) {
-            self.remove_members(context, vec![id]);
+            self.remove_members(context, vec![id], why);
         }
     }
 
     /// A static member leaves temporarily: it keeps its assignment until its session ends.
     pub(super) fn leave_temporarily(&mut self, context: &mut Context<'_>, id: &Name) {
         let Some(member) = self.members.get(id) else { return };
+        info!(group = %self.group, member = %id, "static member leaves, and keeps its partitions");
         let mut current = member.current.clone();
         current.epoch = LEAVE_STATIC;
         current.pending = Owned::new();
@@ -73,9 +79,10 @@ impl ConsumerGroup {
     /// Removes members permanently; `gone` contains existing members, each once. If only classic members
     /// remain and the policy allows it, the group becomes a classic one instead (see
     /// [`ConsumerGroup::downgraded`]).
-    pub(super) fn remove_members(&mut self, context: &mut Context<'_>, gone: Vec<Name>) {
-        if gone.is_empty() {
-            return;
+    pub(super) fn remove_members(&mut self, context: &mut Context<'_>, gone: Vec<Name>, why: &'static str) {
+        let Some(first) = gone.first().cloned() else { return };
+        for member in &gone {
+            info!(group = %self.group, %member, reason = why, "member is removed");
         }
         if self.can_downgrade_without(context, &gone) {
             self.conversion = Some(PendingConversion::Classic { without: gone });
@@ -93,7 +100,7 @@ impl ConsumerGroup {
             self.empty_since = context.now.wall_ms;
         }
         let hash = self.hash_topics(context.image);
-        self.bump_epoch(context, hash);
+        self.bump_epoch(context, hash, &Reason::by(why, &first, None));
         self.arm_assignment(context);
     }
 

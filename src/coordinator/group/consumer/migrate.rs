@@ -22,6 +22,7 @@ use crate::group::classic::{self, CONSUMER, ClassicGroup};
 use crate::group::command::{GroupState, Name, Partitions, PartitionsByName};
 use crate::group::context::Context;
 use crate::group::heartbeats::{Refused, sorted_names};
+use crate::group::rebalances::Reason;
 use crate::group::records::{
     ClassicMemberValue, ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, Record,
     TargetAssignmentEpochValue,
@@ -101,7 +102,11 @@ impl Upgrade {
         // member): a rebalance was in progress, or a topic has new partitions that the classic leader had not
         // seen yet.
         if !is_settled || !group.assigns_all_partitions(context.image) {
-            group.bump_epoch(context, group.metadata_hash);
+            group.bump_epoch(
+                context,
+                group.metadata_hash,
+                &Reason::of("the group was upgraded to the consumer protocol"),
+            );
         }
         group
     }

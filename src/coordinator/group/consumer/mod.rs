@@ -53,6 +53,7 @@ use self::member::Member;
 use self::migrate::PendingConversion;
 use super::command::{GroupState, Name, Partitions};
 use super::offsets::OffsetExpiration;
+use super::rebalances::Rebalances;
 use super::records::RegularExpressionValue;
 
 #[derive(Debug, Default)]
@@ -85,6 +86,7 @@ pub struct ConsumerGroup {
     patterns_are_stale: bool,
     /// The conversion that [`super::shard`] has to carry out after this step.
     conversion: Option<PendingConversion>,
+    pub rebalances: Rebalances,
 }
 
 impl ConsumerGroup {

@@ -9,6 +9,7 @@ use super::ConsumerGroup;
 use super::member::Member;
 use crate::group::command::{Name, VisibleTopics};
 use crate::group::context::Context;
+use crate::group::rebalances::Reason;
 use crate::group::records::{
     ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, RegularExpressionValue,
 };
@@ -51,21 +52,23 @@ impl ConsumerGroup {
     }
 
     /// Checks the subscribed topics if the image or the subscriptions changed, and bumps the group epoch if
-    /// they differ. Always bumps it if `subscription_changed`, and for the first member of a group.
-    pub(super) fn follow_topics(&mut self, context: &mut Context<'_>, subscription_changed: bool) {
-        let bump = subscription_changed || self.epoch == 0;
+    /// they differ. Always bumps it if there is a reason for that in `change`, and for the first member of a
+    /// group.
+    pub(super) fn follow_topics(&mut self, context: &mut Context<'_>, change: Option<Reason<'_>>) {
+        let bump = change.is_some() || self.epoch == 0;
         if !bump && !self.is_stale {
             return;
         }
         self.is_stale = false;
         let hash = self.hash_topics(context.image);
         if bump || hash != self.metadata_hash {
-            self.bump_epoch(context, hash);
+            self.bump_epoch(context, hash, &change.unwrap_or(Reason::TOPICS));
         }
     }
 
-    /// Writes the next group epoch.
-    pub(super) fn bump_epoch(&mut self, context: &mut Context<'_>, metadata_hash: i64) {
+    /// Writes the next group epoch, which begins a rebalance.
+    pub(super) fn bump_epoch(&mut self, context: &mut Context<'_>, metadata_hash: i64, reason: &Reason<'_>) {
+        self.rebalances.begin(&self.group, self.epoch, reason, context.now.wall_ms);
         let value = ConsumerGroupValue { epoch: self.epoch.saturating_add(1), metadata_hash };
         self.write(context, ConsumerRecord::Group(Some(value)));
     }

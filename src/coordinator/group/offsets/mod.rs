@@ -208,6 +208,11 @@ impl Offsets {
         responses
     }
 
+    /// Returns the offset that a group has committed for a partition.
+    pub fn committed(&self, group: &str, topic: &str, partition: i32) -> Option<i64> {
+        self.table.get(group, topic, partition).map(|entry| entry.offset)
+    }
+
     /// The committed offsets; -1 if there is none, also if a deleted topic had the name. With
     /// [`OffsetFetch::require_stable`], UNSTABLE_OFFSET_COMMIT for those that an open transaction may change.
     pub fn fetch(&self, image: &ClusterImage, request: &OffsetFetch) -> Vec<FetchedOffsets> {

@@ -101,7 +101,11 @@ impl GroupShard {
             // The group was deleted or downgraded after the member's session ended. GROUP_ID_NOT_FOUND,
             // Kafka's response, is fatal for its clients; with this one the member joins again.
             _ if request.epoch != 0 => return Err(unknown_member(&request.member, name)),
-            Some(Group::Classic(classic)) => ConsumerGroup::upgraded(context, classic, heartbeat)?,
+            Some(Group::Classic(classic)) => {
+                let (mut group, response) = ConsumerGroup::upgraded(context, classic, heartbeat)?;
+                group.rebalances.follow(std::mem::take(&mut classic.rebalances));
+                (group, response)
+            }
             None => ConsumerGroup::created(context, heartbeat)?,
         };
         self.groups.insert(name.clone(), Group::Consumer(group));
@@ -111,8 +115,9 @@ impl GroupShard {
     /// If the last members of a consumer group all use the classic protocol, converts it to a classic group.
     pub(super) fn settle(&mut self, context: &mut Context<'_>, name: &Name) {
         if let Some(Group::Consumer(group)) = self.groups.get_mut(name)
-            && let Some(classic) = group.downgraded(context)
+            && let Some(mut classic) = group.downgraded(context)
         {
+            classic.rebalances.follow(std::mem::take(&mut group.rebalances));
             self.groups.insert(name.clone(), Group::Classic(classic));
         }
     }

@@ -13,6 +13,7 @@ use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::records::marker::EndMarker;
 
+pub use self::offset_requests::OffsetMove;
 use super::classic::{CONSUMER, ClassicGroup};
 use super::command::description::{classic_group_not_found, consumer_group_not_found, share_group_refused};
 use super::command::{
@@ -28,6 +29,7 @@ use super::consumer::ConsumerGroup;
 use super::context::{Context, Ticket};
 use super::heartbeats::Refused;
 use super::offsets::{Offsets, STEP_TOMBSTONES_MAX};
+use super::rebalances::Rebalances;
 use super::records::{ConsumerRecord, Record};
 use super::share::ShareGroup;
 use super::timers::TimerKey;
@@ -301,6 +303,18 @@ impl GroupShard {
     /// Every group.
     pub fn listed(&self) -> impl Iterator<Item = ListedGroup> + '_ {
         self.groups.iter().map(|(name, group)| group.listed(name))
+    }
+
+    /// Returns the rebalances of a group, if it exists.
+    pub fn rebalances_of(&self, group: &str) -> Option<&Rebalances> {
+        self.groups.get(group).map(|group| any_kind!(group, group => &group.rebalances))
+    }
+
+    /// Counts the rebalances of each group that has had one.
+    pub fn rebalance_counts(&self) -> impl Iterator<Item = (Name, u64)> + '_ {
+        let counts =
+            self.groups.iter().map(|(name, group)| (name, any_kind!(group, it => it.rebalances.count)));
+        counts.filter(|(_, count)| *count > 0).map(|(name, count)| (name.clone(), count))
     }
 
     /// The initialized partitions of each share group.

@@ -10,7 +10,38 @@ use crate::group::command::{
 };
 use crate::group::context::Context;
 
+/// What a commit does to the offset of one partition.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct OffsetMove {
+    pub topic: Name,
+    pub partition: i32,
+    /// It is `None` if the group has no offset for the partition.
+    pub from: Option<i64>,
+    pub to: i64,
+}
+
 impl GroupShard {
+    /// Lists the offsets that `commit` would change.
+    pub fn moves(&self, commit: &OffsetCommit) -> impl Iterator<Item = OffsetMove> {
+        let all = commit.topics.iter().flat_map(move |topic| {
+            topic.partitions.iter().map(move |it| OffsetMove {
+                topic: topic.name.clone(),
+                partition: it.index,
+                from: self.offsets.committed(&commit.group, &topic.name, it.index),
+                to: it.offset,
+            })
+        });
+        all.filter(|it| it.from != Some(it.to))
+    }
+
+    /// Whether a group has had members. Otherwise its consumers choose their partitions themselves.
+    pub fn has_had_members(&self, group: &str) -> bool {
+        match self.groups.get(group) {
+            Some(Group::Classic(group)) => !group.protocol_type().is_empty(),
+            other => other.is_some(),
+        }
+    }
+
     /// The member is checked in the same step that writes the offsets, so that a fenced member cannot commit
     /// (rule G1).
     pub(super) fn commit(&mut self, context: &mut Context<'_>, request: &OffsetCommit) -> PartitionErrors {

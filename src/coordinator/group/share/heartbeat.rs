@@ -14,6 +14,7 @@ use crate::group::command::{
 };
 use crate::group::context::Context;
 use crate::group::heartbeats::{Refused, assignment_wait_ms, short_interval, sorted_names, unknown_member};
+use crate::group::rebalances::Reason;
 use crate::group::records::{
     ShareAssignmentValue, ShareMemberValue, ShareRecord, TargetAssignmentEpochValue,
 };
@@ -53,12 +54,15 @@ impl ShareGroup {
         self.admit(context, request)?;
         let id = &request.member;
         if request.epoch == LEAVES {
-            self.remove_member(context, id);
+            self.remove_member(context, id, "a member leaves");
             return Ok(Response { member: Some(id.clone()), epoch: LEAVES, ..Response::default() });
         }
         let has_resubscribed = self.set_metadata(context, request);
         if has_resubscribed || !self.knows_topics {
-            self.follow_topics(context, has_resubscribed);
+            self.follow_topics(
+                context,
+                has_resubscribed.then(|| Reason::of_subscription(id, request.epoch == JOINS)),
+            );
         }
         self.maybe_assign(context);
         let has_new_assignment = self.reconcile(context, id, has_resubscribed);
@@ -88,7 +92,7 @@ impl ShareGroup {
 
     pub fn on_timer(&mut self, context: &mut Context<'_>, key: &TimerKey) {
         if let TimerKey::ShareSession(_, id) = key {
-            self.remove_member(context, id);
+            self.remove_member(context, id, "a session ended");
         }
     }
 
@@ -137,12 +141,12 @@ impl ShareGroup {
 
     /// Bumps the group epoch if the subscriptions or their topics have changed, and initializes new
     /// partitions.
-    fn follow_topics(&mut self, context: &mut Context<'_>, has_resubscribed: bool) {
+    fn follow_topics(&mut self, context: &mut Context<'_>, change: Option<Reason<'_>>) {
         let names = self.members.values().flat_map(|member| &member.metadata.topic_names);
         let names: BTreeSet<Name> = names.cloned().collect();
         let hash = metadata_hash(context.image, names.iter().map(AsRef::as_ref));
-        if has_resubscribed || hash != self.version.metadata_hash {
-            self.bump_epoch(context, hash);
+        if change.is_some() || hash != self.version.metadata_hash {
+            self.bump_epoch(context, hash, &change.unwrap_or(Reason::TOPICS));
         }
         self.knows_topics = true;
         self.initialize_topics(context, &names);
@@ -189,11 +193,11 @@ impl ShareGroup {
         has_changed
     }
 
-    fn remove_member(&mut self, context: &mut Context<'_>, id: &Name) {
+    fn remove_member(&mut self, context: &mut Context<'_>, id: &Name, why: &'static str) {
         self.write(context, ShareRecord::Current(id.clone(), None));
         self.write(context, ShareRecord::Target(id.clone(), None));
         self.write(context, ShareRecord::Member(id.clone(), None));
-        self.bump_epoch(context, self.version.metadata_hash);
+        self.bump_epoch(context, self.version.metadata_hash, &Reason::by(why, id, None));
         self.knows_topics = false;
         context.timers.cancel(&TimerKey::ShareSession(self.group.clone(), id.clone()));
     }

@@ -23,6 +23,7 @@ use super::assignor::simple;
 use super::command::{DescribedShareGroup, DescribedShareMember, GroupState, Name, Partitions};
 use super::context::Context;
 use super::heartbeats::named;
+use super::rebalances::{Reason, Rebalances};
 use super::records::{
     Record, ShareAssignmentValue, ShareGroupValue, ShareMemberValue, ShareRecord, TargetAssignmentEpochValue,
 };
@@ -41,6 +42,7 @@ pub struct ShareGroup {
     knows_topics: bool,
     /// A group has one task at a time. Not in the log.
     running: Option<Running>,
+    pub rebalances: Rebalances,
 }
 
 #[derive(Debug, Default)]
@@ -119,8 +121,9 @@ impl ShareGroup {
         self.apply(record);
     }
 
-    /// Writes the next group epoch.
-    fn bump_epoch(&mut self, context: &mut Context<'_>, metadata_hash: i64) {
+    /// Writes the next group epoch, which begins a rebalance.
+    fn bump_epoch(&mut self, context: &mut Context<'_>, metadata_hash: i64, reason: &Reason<'_>) {
+        self.rebalances.begin(&self.group, self.version.epoch, reason, context.now.wall_ms);
         let value = ShareGroupValue { epoch: self.version.epoch.saturating_add(1), metadata_hash };
         self.write(context, ShareRecord::Group(Some(value)));
     }

@@ -16,7 +16,11 @@ use ketcd_protocol::messages::share_state::NO_START;
 use super::ShareGroup;
 use crate::group::command::{DescribedPartitions, Name, Partitions, Response, StartOffsets, StateChange};
 use crate::group::context::{Context, Ticket};
+use crate::group::rebalances::Reason;
 use crate::group::records::{ShareRecord, ShareStatesValue};
+
+/// Members get only the partitions for which the share coordinators have state.
+const PARTITIONS_CHANGED: Reason<'static> = Reason::of("the partitions of the group have changed");
 
 /// No partition is in both.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
@@ -212,7 +216,7 @@ impl ShareGroup {
         offsets: StartOffsets,
         waiting: Option<(Ticket, Purpose)>,
     ) {
-        self.bump_epoch(context, self.version.metadata_hash);
+        self.bump_epoch(context, self.version.metadata_hash, &PARTITIONS_CHANGED);
         self.change_states(context, |states| {
             for &(topic, index) in offsets.keys() {
                 if !states.is_initialized(topic, index) {
@@ -263,7 +267,7 @@ impl ShareGroup {
                 states.unsettled.retain(|topic, _| !partitions.contains_key(topic))
             }
         });
-        self.bump_epoch(context, self.version.metadata_hash);
+        self.bump_epoch(context, self.version.metadata_hash, &PARTITIONS_CHANGED);
     }
 
     fn change_states(&mut self, context: &mut Context<'_>, change: impl FnOnce(&mut States)) {

@@ -120,6 +120,7 @@ impl SourceBatches {
             log_start_offset: log.log_start_offset(),
             size_bytes: self.rest.len(),
             duplicate: false,
+            waits_since: None,
         })
     }
 

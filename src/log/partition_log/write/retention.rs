@@ -97,14 +97,17 @@ impl Log {
     }
 
     /// Queues the deletion of the segments before the log start offset, without waiting for the next
-    /// retention check.
-    pub(crate) fn free_space(self: &Arc<Self>) {
+    /// retention check. If only the active segment is left and all its records are deleted, it goes too.
+    pub fn free_space(self: &Arc<Self>) {
         let start = self.log_start_offset().get();
         let is_deleted = |segment: &Arc<Segment>| segment.size_bytes() > 0 && segment.end_offset() <= start;
         let has_one = self.segments().is_some_and(|all| all.first().is_some_and(is_deleted));
         if has_one || self.has_deleted_segments() {
             // After a failure, the next round of housekeeping tries again.
-            drop(self.submit_as(Work::Rewrite, |writing| writing.delete_segments_before_start()));
+            drop(self.submit_as(Work::Rewrite, |writing| {
+                writing.seal_deleted_segment()?;
+                writing.delete_segments_before_start()
+            }));
         }
     }
 
@@ -250,6 +253,16 @@ impl Writing<'_, WriterState> {
         let segments = self.log.segments_ref();
         let active = segments.as_ref().and_then(|all| all.last());
         active.is_some_and(|active| active.base_offset() < self.log.log_start_offset().get())
+    }
+
+    /// Rolls the log if its only segment has nothing but deleted records, so that this segment can go.
+    fn seal_deleted_segment(&mut self) -> Result<(), Unusable> {
+        let log = self.log;
+        let is_all_deleted = log.log_start_offset() == log.log_end_offset();
+        if is_all_deleted && self.begins_in_active_segment() && !log.has_deleted_segments() {
+            self.open()?.roll(&log.config())?;
+        }
+        Ok(())
     }
 
     /// Remembers the first segment's largest timestamp, so that [`Log::is_retention_due`] need not read a

@@ -41,7 +41,7 @@ pub fn concerns_records(edit: &Edit<'_>) -> bool {
     match resource {
         Resource::Topic(_) => topic_keys().any(|key| key.name == name),
         Resource::Broker(_) | Resource::AllBrokers => broker_keys().any(|key| key == name),
-        Resource::Group(_) | Resource::BrokerLoggers(_) | Resource::Applied(_) => false,
+        Resource::Group(_) | Resource::BrokerLoggers(_) | Resource::Applied(_) | Resource::Limits(_) => false,
     }
 }
 

@@ -11,7 +11,7 @@ const OMISSION: &str = "...";
 static CHANGING: LazyLock<Vec<(Regex, &str)>> = LazyLock::new(|| {
     let patterns = [
         (r"\d{4}-?\d\d-?\d\d[T ][\d:.]+Z?|\b\d{13}\b", "TIME"),
-        (r"[0-9a-f]{32,}", "ID"),
+        (r"[0-9a-f]{32,}|[0-9a-f]{8}(-[0-9a-f]{4}){3}-[0-9a-f]{12}", "ID"),
         (r#"(^|[ "=/.])[\w-]{22}($|[ ",/.:])"#, "${1}ID${2}"),
         (r"\b([\d.]+ ?(µs|ms|s|m|h|d)\b ?)+", "DURATION "),
         // `ketcd group lag` adds this only after a second.

@@ -217,3 +217,19 @@ fn trimming_a_mirror_is_refused_for_the_right_reason_and_added_partitions_are_na
     run(&pair.target, "topic alter orders -p 3").ok();
     assert!(pair.mirror("status").stderr.contains("the mirror has 3 partitions and the source has 1"));
 }
+
+#[test]
+fn mirror_waits_while_its_prefix_is_over_its_limit_of_bytes() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    let copy = pair.start_copy(&[]);
+    assert_eq!(pair.wait_for_same_records(""), "0=a");
+
+    run(&pair.target, "limit set ord bytes=1").ok();
+    pair.target.wait_for_line(0, "a prefix is over its limit");
+    write(&pair.source, "orders", "b");
+    copy.wait_for_line(0, "their limit is 1 B");
+
+    run(&pair.target, "limit unset ord").ok();
+    assert_eq!(pair.wait_for_same_records(""), "0=a 1=b");
+}

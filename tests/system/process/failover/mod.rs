@@ -18,6 +18,7 @@ mod replacement;
 mod resources;
 mod responses;
 mod safeguards;
+mod sharing;
 mod trims;
 mod undelete;
 mod without_etcd;

@@ -1,0 +1,211 @@
+//! `ketcd topic copy`: writes a range of one topic's records to another topic, also in another cluster.
+
+use std::collections::BTreeMap;
+use std::io::IsTerminal as _;
+use std::path::PathBuf;
+use std::sync::OnceLock;
+use std::time::Duration;
+
+use clap::builder::NonEmptyStringValueParser;
+use futures_util::FutureExt as _;
+use ketcd_base::types::Clock;
+use ketcd_operations::client::offsets::Isolation;
+use ketcd_operations::client::records::Acks;
+use ketcd_operations::client::start::Start;
+use ketcd_operations::group::committed::{commit, committed};
+use ketcd_operations::group::members::describe;
+use ketcd_protocol::records::compression::Codec;
+use ketcd_records::produce::copy::TopicCopy;
+use ketcd_records::produce::sender::Written;
+use ketcd_records::produce::{Producer, Settings, records};
+
+use super::meter::Meter;
+use crate::client::other_cluster::OtherCluster;
+use crate::prelude::*;
+use crate::signals::StopSignals;
+use crate::terminal::input::codec;
+
+/// The most bytes of a batch before compression.
+const BATCH_BYTES: usize = 512 << 10;
+/// The shortest time between two commits while the copy runs.
+const COMMIT_INTERVAL: Duration = Duration::from_secs(1);
+
+/// Options of `ketcd topic copy`.
+#[derive(Debug, clap::Args)]
+#[command(after_help = "\
+Examples:
+  ketcd topic copy orders orders-staging --from 2h --until 1h
+  ketcd topic copy orders.failed orders --group replay --new-timestamps
+  ketcd topic copy orders orders -b prod:9092 --to staging:9092 --to-config staging.properties
+
+Records keep their keys, headers and timestamps, and get new offsets. Only committed records are copied. A \
+record keeps its partition if both topics have equally many; otherwise its key decides.")]
+pub struct CopyArgs {
+    /// The topic to read
+    #[arg(value_name = "SOURCE")]
+    source: String,
+    /// The topic to write
+    #[arg(value_name = "TARGET")]
+    target: String,
+    /// Where to start: start, OFFSET, -N (the last N), @MILLIS, RFC 3339 time, or an age such as 10m
+    #[arg(long, value_name = "WHERE", default_value = "start", allow_hyphen_values = true)]
+    from: Start,
+    /// Stop before this position, or at the end that the source has when the command starts
+    #[arg(long, value_name = "WHERE", default_value = "end", allow_hyphen_values = true)]
+    until: Start,
+    /// Only this partition of the source (repeatable)
+    #[arg(short = 'p', long, value_name = "N", value_delimiter = ',')]
+    partition: Vec<i32>,
+    /// Go on from this group's offsets, and commit what the target has acknowledged; --from applies to
+    /// partitions without a committed offset
+    #[arg(short = 'g', long, value_name = "GROUP", value_parser = NonEmptyStringValueParser::new())]
+    group: Option<String>,
+    /// Give the records the present time instead of their own timestamps
+    #[arg(long)]
+    new_timestamps: bool,
+    /// Compression of batches
+    #[arg(short = 'z', long, value_name = "CODEC", default_value = "none", value_parser = codec)]
+    compression: Codec,
+    /// Brokers of the target, if it is in another cluster: HOST[:PORT], separated by commas
+    #[arg(long, value_name = "HOST:PORT")]
+    to: Option<String>,
+    /// File with the client settings for that cluster: bootstrap.servers, security.protocol, sasl.*, ssl.*
+    #[arg(long, value_name = "FILE")]
+    to_config: Option<PathBuf>,
+    #[command(flatten)]
+    common: CommonArgs,
+}
+
+/// What was written, as `-o json` prints it.
+#[derive(Debug, Serialize)]
+struct Copied<'a> {
+    source: &'a str,
+    target: &'a str,
+    records: u64,
+    keeps_partitions: bool,
+    partitions: Vec<Written>,
+}
+
+/// Runs the command.
+pub async fn run(args: CopyArgs) -> Outcome {
+    let mut source = connect(&args.common.connect).await?;
+    source.isolation = Isolation::ReadCommitted;
+    let (topic, next, ends) =
+        retry_with_failover(source.timeout, async || args.range(&mut source).await).await?;
+
+    let settings = args.settings();
+    let producer = Producer::open(args.connect_to_target().await?, &settings).await?;
+    let mut copy = TopicCopy::new(topic, next, ends, producer);
+    args.copy_and_commit(&mut copy, &mut source).await.map_err(|error| {
+        let written = format!("written: {}", records(&copy.written()));
+        if error.remedies.contains(&written) { error } else { error.help(written) }
+    })?;
+
+    let partitions = copy.written();
+    let copied = Copied {
+        source: &args.source,
+        target: &args.target,
+        records: partitions.iter().map(|written| written.records).sum(),
+        keeps_partitions: copy.keeps_partitions(),
+        partitions,
+    };
+    args.common.output.print(&copied, |_| {
+        let placed = if copied.keeps_partitions { "" } else { ", partitioned by their keys" };
+        message!("copied {} from {} to {}{placed}", records(&copied.partitions), args.source, args.target);
+        Screen::default()
+    })
+}
+
+type PartitionOffsets = BTreeMap<i32, i64>;
+
+impl CopyArgs {
+    fn settings(&self) -> Settings {
+        Settings {
+            topic: self.target.clone(),
+            partition: None,
+            keep_partitions: false,
+            headers: Vec::new(),
+            new_timestamps: self.new_timestamps,
+            compression: self.compression,
+            acks: Acks::All,
+            batch_bytes: BATCH_BYTES,
+            idempotent: true,
+            warn: |text| message!("warning: {text}"),
+        }
+    }
+
+    async fn connect_to_target(&self) -> Outcome<Cluster> {
+        let target = OtherCluster {
+            role: "target",
+            option: "to",
+            brokers: self.to.as_deref(),
+            config: self.to_config.as_ref(),
+            settings: &OnceLock::new(),
+            mark: |error| Error { cause: format!("the target: {}", error.cause), ..error },
+        };
+        if target.is_given() {
+            target.connection(self.common.connect.timeout)?.await
+        } else {
+            connect(&self.common.connect).await
+        }
+    }
+
+    /// Returns the source topic, and the offsets at which the copy of each partition begins and ends.
+    async fn range(
+        &self,
+        source: &mut Cluster,
+    ) -> Outcome<(MetadataResponseTopic, PartitionOffsets, PartitionOffsets)> {
+        let topic = source.topic(&self.source).await?;
+        let until = self.until.resolve(source, &topic, &self.partition).await?;
+        let from = self.from.resolve(source, &topic, &self.partition).await?;
+        let mut of_group = self.offsets_of_group(source).await?;
+
+        let next = from.iter().map(|(index, from)| (*index, of_group.remove(index).unwrap_or(from.offset)));
+        let ends = until.iter().map(|(index, until)| (*index, until.offset.min(until.end)));
+        Ok((topic, next.collect(), ends.collect()))
+    }
+
+    /// Members of the group would overwrite the copy's commits, so the group must have none.
+    async fn offsets_of_group(&self, source: &mut Cluster) -> Outcome<PartitionOffsets> {
+        let Some(name) = &self.group else { return Ok(PartitionOffsets::new()) };
+        if let Some(group) = describe(source, name).await? {
+            group.refuse_if_active("copied")?;
+        }
+        let mut offsets = committed(source, name).await?.remove(&self.source).unwrap_or_default();
+        offsets.retain(|_, offset| *offset >= 0);
+        Ok(offsets)
+    }
+
+    /// Copies until the end, an error or a signal. In each case the group then has what was acknowledged.
+    async fn copy_and_commit(&self, copy: &mut TopicCopy<'_>, source: &mut Cluster) -> Outcome {
+        // A group that may not commit is found out before any record is written.
+        self.commit(copy, source).await?;
+
+        let mut stop = StopSignals::new()?;
+        let mut meter = Meter::start("copied", std::io::stderr().is_terminal());
+        let clock = Clock::system();
+        let mut committed_at = clock.moment();
+        let mut copied = Ok(());
+        while copied.is_ok() && !copy.is_done() {
+            copied = copy.round(source).await;
+            meter.show(copy.sent().records, copy.sent().bytes, None);
+
+            // A signal ends the copy only between two rounds, when every record that was sent is
+            // acknowledged.
+            if stop.recv().now_or_never().is_some() && !copy.is_done() {
+                copied = copied.and(Err(Error::failure("the copy was interrupted")));
+            }
+            if copied.is_ok() && clock.moment() - committed_at >= COMMIT_INTERVAL {
+                copied = self.commit(copy, source).await;
+                committed_at = clock.moment();
+            }
+        }
+        let committed = self.commit(copy, source).await;
+        copied.and(committed)
+    }
+
+    async fn commit(&self, copy: &TopicCopy<'_>, source: &mut Cluster) -> Outcome {
+        let Some(group) = &self.group else { return Ok(()) };
+        commit(source, group, &[(self.source.clone(), copy.acknowledged().clone())].into()).await
+    }
+}

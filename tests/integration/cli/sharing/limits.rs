@@ -1,0 +1,153 @@
+//! Limits for a prefix of topic names.
+
+use harness::client::produce_request;
+use harness::{Broker, block_on, eventually_blocking};
+use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::records::{BatchBuilder, NewRecord};
+use serde_json::json;
+
+use super::{Secured, assert_refused, json, run};
+
+#[track_caller]
+fn assert_violates(broker: &Broker, words: &str, parts: &[&str]) {
+    assert_refused(&run(broker, words), &[&["POLICY_VIOLATION"], parts].concat());
+}
+
+#[test]
+fn creations_and_changes_that_break_a_limit_are_refused_with_the_value_to_set() {
+    let broker = Broker::start_ephemeral(&[]);
+    run(&broker, "limit set shop. partitions=5 retention=1d locked=segment.ms").ok();
+    run(&broker, "limit set shop.eu. replicas=3").ok();
+
+    assert_violates(&broker, "topic create shop.a", &["retention=1day", "retention.ms=86400000"]);
+    assert_violates(&broker, "topic create shop.eu.a -c retention.ms=1h", &["replicas=3"]);
+    assert_violates(&broker, "topic create shop.a -p 6 -c retention.ms=1h", &["partitions=5", "at most 5"]);
+    run(&broker, "topic create shop.a -p 3 -c retention.ms=1h").ok();
+    run(&broker, "topic create shopping -p 9").ok();
+
+    assert_violates(&broker, "topic alter shop.a -p 6", &["at most 2"]);
+    assert_violates(&broker, "topic alter shop.a -c retention.ms=-1", &["for ever"]);
+    assert_violates(
+        &broker,
+        "topic alter shop.a -c cleanup.policy=compact",
+        &["add delete to cleanup.policy"],
+    );
+    assert_violates(&broker, "topic alter shop.a -c segment.ms=1h", &["locked=segment.ms"]);
+    run(&broker, "topic alter shop.a -p 5 -c retention.ms=1d").ok();
+
+    let listed = json(&broker, "limit list");
+    assert_eq!((&listed[0]["partitions"], &listed[0]["breaches"]), (&json!(5), &json!([])));
+    run(&broker, "limit unset shop.").ok();
+    run(&broker, "topic create shop.b -p 6").ok();
+}
+
+#[test]
+fn existing_topic_that_breaks_a_new_limit_is_listed_and_may_change_unless_that_makes_it_worse() {
+    let broker = Broker::start_ephemeral(&[]);
+    run(&broker, "topic create shop.old -c retention.ms=30d").ok();
+    run(&broker, "topic create shop.inherits").ok();
+    let set = run(&broker, "limit set shop. retention=7d replicas=2").ok();
+    assert!(set.contains("topic shop.old breaks retention=7days by keeping records for 30days"), "{set}");
+
+    run(&broker, "topic alter shop.old -c retention.ms=20d -c segment.ms=1h").ok();
+    assert_violates(&broker, "topic alter shop.old -c retention.ms=21d", &["retention=7days"]);
+    assert_violates(&broker, "config set log.retention.ms=8d", &["topic shop.inherits"]);
+    run(&broker, "config set log.retention.ms=6d").ok();
+}
+
+#[test]
+fn topics_that_are_created_at_once_or_undeleted_stay_within_the_partitions() {
+    let broker = Broker::start_dev(&["--set", "delete.undo.ms=1h"]);
+    run(&broker, "limit set shop. partitions=10").ok();
+    run(&broker, "topic create shop.deleted -p 3").ok();
+    run(&broker, "topic delete shop.deleted --yes").ok();
+
+    let names: Vec<String> = (0..20).map(|number| format!("shop.{number}")).collect();
+    assert_violates(&broker, &format!("topic create {} -p 3", names.join(" ")), &[]);
+    assert_eq!(json(&broker, "limit list")[0]["partitions"], 9);
+    assert_violates(&broker, "topic undelete shop.deleted", &["partitions=10"]);
+
+    run(&broker, "limit set shop. partitions=12").ok();
+    run(&broker, "topic undelete shop.deleted").ok();
+}
+
+#[test]
+fn prefix_over_its_bytes_refuses_writes_until_a_trim_makes_room() {
+    let broker = Broker::start_ephemeral(&["--topic", "shop.a", "--topic", "other"]);
+    let produce = |topic, bytes| broker.run_with(&["topic", "produce", topic], &"x".repeat(bytes));
+    let health_has = |text| {
+        eventually_blocking(text, || run(&broker, "cluster health").ok().contains(text));
+    };
+    run(&broker, "limit set shop. bytes=100000").ok();
+
+    produce("shop.a", 90_000).ok();
+    health_has("will refuse writes");
+    produce("shop.a", 20_000).ok();
+    health_has("leads refuse writes");
+    assert_refused(&produce("shop.a", 1), &["POLICY_VIOLATION", "prefix shop.", "their limit is 97.7 KiB"]);
+    produce("other", 200_000).ok();
+    assert_eq!(run(&broker, "topic consume shop.a --group g --from start -e").ok().len(), 110_002);
+
+    run(&broker, "topic trim shop.a --before end --yes").ok();
+    eventually_blocking("the prefix has room", || produce("shop.a", 1).code == 0);
+}
+
+#[test]
+fn limits_need_alter_on_the_cluster_a_feature_level_and_a_prefix_without_internal_topics() {
+    let secured = Secured::start(&[]);
+    assert_refused(&secured.as_shop("limit set shop. partitions=1000"), &["Alter on the cluster"]);
+    assert_refused(&secured.as_admin("limit set _ bytes=1"), &["internal topic"]);
+    assert_refused(&secured.as_admin("limit set shop.* bytes=1"), &["no topic's name can begin with"]);
+    assert_refused(&secured.as_admin("limit unset shop."), &["has no limits"]);
+
+    secured.as_admin("limit set shop. partitions=1").ok();
+    assert_refused(&secured.as_admin("cluster features limit.version=0"), &["has limits"]);
+    secured.as_admin("limit unset shop. partitions").ok();
+    secured.as_admin("cluster features limit.version=0").ok();
+    assert_refused(&secured.as_admin("limit set shop. partitions=1"), &["limit.version=1"]);
+}
+
+#[test]
+fn limits_are_applied_exported_pruned_and_in_the_history() {
+    let broker = Broker::start_ephemeral(&[]);
+    let folder = harness::directory();
+    let file = folder.path().join("limits.yaml");
+    let apply = |text: &str, options: &str| {
+        std::fs::write(&file, text).unwrap();
+        run(&broker, &format!("apply -f {} {options}", file.display()))
+    };
+    let with = |limits: &str| format!("kind: ClusterSettings\nspec: {{limits: {{shop.: {{{limits}}}}}}}\n");
+    let limits = || json(&broker, "limit list")[0]["limits"].clone();
+
+    assert_refused(&apply(&with("size: 1"), "--yes"), &["spec.limits", "is no limit"]);
+    apply(&with("partitions: 4, retention: 7d, locked: [segment.ms]"), "--owner ops").ok();
+    assert_eq!(limits(), json!({"partitions": "4", "retention": "604800000", "locked": "segment.ms"}));
+    let exported = run(&broker, "export").ok();
+    assert!(exported.contains("shop.") && apply(&exported, "--dry-run").code == 0, "{exported}");
+
+    apply(&with("partitions: 5"), "--owner ops --prune --yes").ok();
+    assert_eq!(limits(), json!({"partitions": "5"}));
+    let entry = "changed limits of prefix shop.: partitions 4 -> 5";
+    eventually_blocking("the history has the change", || run(&broker, "history").ok().contains(entry));
+}
+
+#[test]
+fn retry_of_a_stored_batch_succeeds_while_its_prefix_is_over_its_bytes() {
+    let broker = Broker::start_ephemeral(&["--topic", "shop.a:1"]);
+    let produce = |sequence| {
+        let mut batch = BatchBuilder::new().producer(7, 0, sequence);
+        batch.push(NewRecord { timestamp: -1, value: Some(b"v"), ..NewRecord::default() }).unwrap();
+        let request = produce_request("shop.a", 0, -1, Some(batch.build()));
+        let response = block_on(async { broker.peer().await.call_at(&request, 9).await.unwrap() });
+        let partition = &response.responses[0].partition_responses[0];
+        (ErrorCode::from_code(partition.error_code).unwrap(), partition.base_offset)
+    };
+    assert_eq!(produce(0), (ErrorCode::None, 0));
+
+    run(&broker, "limit set shop. bytes=1").ok();
+    broker.wait_for_line(0, "a prefix is over its limit");
+    assert_eq!(
+        [0, 1, 2].map(|sequence| produce(sequence).0),
+        [ErrorCode::None, ErrorCode::PolicyViolation, ErrorCode::PolicyViolation]
+    );
+}
