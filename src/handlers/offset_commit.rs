@@ -57,7 +57,8 @@ fn audit_reset(context: &RequestContext, group: &str, reset: &Reset, errors: &Pa
     });
     let failed: BTreeSet<_> = failed.collect();
     let has_succeeded = |topic: &str, index| !failed.contains(&(topic, index));
-    if let Some(what) = context.connection.recorded_resets.entry(group, reset, has_succeeded) {
+    let now_ms = context.broker.cx.clock.now_ms();
+    if let Some(what) = context.connection.recorded_resets.entry(group, reset, now_ms, has_succeeded) {
         context.audit(what);
     }
 }

@@ -121,13 +121,17 @@ impl Error {
     }
 
     /// Adapts the help to an error `code` in the response to a Produce request for `topic`. There,
-    /// POLICY_VIOLATION means only that the topic is a mirror.
+    /// POLICY_VIOLATION means that the topic is a mirror, or that its prefix is over a limit of bytes.
     pub fn of_produce(mut self, topic: &str, code: i16) -> Self {
         if code == ErrorCode::PolicyViolation.code() {
-            self.remedies = vec![format!(
-                "write to the topic in the source cluster, or end the mirroring: ketcd mirror promote \
-                 {topic} --from SOURCE"
-            )];
+            self.remedies = vec![if self.cause.contains("read-only mirror") {
+                format!(
+                    "write to the topic in the source cluster, or end the mirroring: ketcd mirror promote \
+                     {topic} --from SOURCE"
+                )
+            } else {
+                format!("delete old records: ketcd topic trim {topic} --before TIME")
+            }];
         }
         self
     }

@@ -11,7 +11,7 @@ use futures_util::FutureExt as _;
 use ketcd_base::types::Clock;
 use ketcd_operations::client::offsets::Isolation;
 use ketcd_operations::client::records::Acks;
-use ketcd_operations::client::start::Start;
+use ketcd_operations::client::start::{Position, Start};
 use ketcd_operations::group::committed::{commit, committed};
 use ketcd_operations::group::members::describe;
 use ketcd_protocol::records::compression::Codec;
@@ -44,7 +44,7 @@ pub struct CopyArgs {
     /// The topic to read
     #[arg(value_name = "SOURCE")]
     source: String,
-    /// The topic to write
+    /// The topic to write, which must exist
     #[arg(value_name = "TARGET")]
     target: String,
     /// Where to start: start, OFFSET, -N (the last N), @MILLIS, RFC 3339 time, or an age such as 10m
@@ -94,7 +94,9 @@ pub async fn run(args: CopyArgs) -> Outcome {
         retry_with_failover(source.timeout, async || args.range(&mut source).await).await?;
 
     let settings = args.settings();
-    let producer = Producer::open(args.connect_to_target().await?, &settings).await?;
+    let mut target = args.connect_to_target().await?;
+    args.check_target(&source, &mut target).await?;
+    let producer = Producer::open(target, &settings).await?;
     let mut copy = TopicCopy::new(topic, next, ends, producer);
     args.copy_and_commit(&mut copy, &mut source).await.map_err(|error| {
         let written = format!("written: {}", records(&copy.written()));
@@ -160,9 +162,37 @@ impl CopyArgs {
         let from = self.from.resolve(source, &topic, &self.partition).await?;
         let mut of_group = self.offsets_of_group(source).await?;
 
-        let next = from.iter().map(|(index, from)| (*index, of_group.remove(index).unwrap_or(from.offset)));
+        let next = from.iter().map(|(index, from)| {
+            self.first_offset(*index, from, of_group.remove(index)).map(|offset| (*index, offset))
+        });
         let ends = until.iter().map(|(index, until)| (*index, until.offset.min(until.end)));
-        Ok((topic, next.collect(), ends.collect()))
+        Ok((topic, next.collect::<Outcome<_>>()?, ends.collect()))
+    }
+
+    /// Returns the offset at which the copy of a partition begins. It must lie in the log, because the group
+    /// commits it, and would skip the records that are later written before it.
+    fn first_offset(&self, partition: i32, from: &Position, committed: Option<i64>) -> Outcome<i64> {
+        let (source, Position { start, end, .. }) = (&self.source, *from);
+        let offset = committed.unwrap_or_else(|| from.offset.min(end));
+        if (start..=end).contains(&offset) {
+            return Ok(offset);
+        }
+
+        let cause = format!("{source}-{partition} has no offset {offset}: its log is from {start} to {end}");
+        Err(Error::failure(cause).help(match self.group.as_ref().filter(|_| committed.is_some()) {
+            Some(group) => format!("move the group: ketcd group seek {group} --topic {source} --to-earliest"),
+            None => "begin elsewhere: --from start".to_owned(),
+        }))
+    }
+
+    /// Refuses a target that does not exist, or that is the source itself. Both are usually typing errors.
+    async fn check_target(&self, source: &Cluster, target: &mut Cluster) -> Outcome {
+        target.topic(&self.target).await?;
+        if self.source == self.target && source.metadata.cluster_id == target.metadata.cluster_id {
+            let cause = format!("topic {:?} would be copied into itself", self.source);
+            return Err(Error::invalid(cause).help("name another topic, or another cluster: --to HOST:PORT"));
+        }
+        Ok(())
     }
 
     /// Members of the group would overwrite the copy's commits, so the group must have none.

@@ -166,8 +166,8 @@ impl<'a> Producer<'a> {
         if self.retention.is_in_doubt(timestamp, now_ms) {
             self.retention = Retention::Unlimited;
             (self.settings.warn)(&format!(
-                "the retention of topic {topic:?} cannot be read, and it deletes older records at once; \
-                 --new-timestamps gives them the present time"
+                "the retention of topic {topic:?} may delete old records at once, and reading it needs the \
+                 permission DescribeConfigs; --new-timestamps gives the records the present time"
             ));
         }
         self.retention.check(topic, timestamp, now_ms)

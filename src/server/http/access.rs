@@ -107,6 +107,10 @@ fn is_name_of(host: &str, own: &str) -> bool {
     own.strip_prefix(host).is_some_and(|rest| rest.is_empty() || rest.starts_with('.'))
 }
 
+/// Whether a request has `admin.metrics.token`. Unlike the admin token, that shows the names of users.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct HasMetricsToken(pub bool);
+
 /// Refuses what a client may not read.
 pub(crate) async fn check(
     State(access): State<Arc<AdminAccess>>,
@@ -115,9 +119,8 @@ pub(crate) async fn check(
 ) -> Response {
     let is_probe = PROBES.contains(&request.uri().path());
     let is_metrics = request.uri().path() == "/metrics";
-    let metrics_token = if is_metrics { access.metrics_token.as_ref() } else { None };
-    let has_token =
-        [access.token.as_ref(), metrics_token].into_iter().any(|it| has_token(it, request.headers()));
+    let has_metrics_token = is_metrics && has_token(access.metrics_token.as_ref(), request.headers());
+    let has_token = has_metrics_token || has_token(access.token.as_ref(), request.headers());
     if !is_probe && !has_token && !access.is_for_this_host(request.headers()) {
         let text = "the Host header names another machine: use this broker's address or advertised name, or \
             set admin.hosts";
@@ -134,6 +137,7 @@ pub(crate) async fn check(
         (true, false) => Admission::Refused(access.refusal()),
     };
     request.extensions_mut().insert(admission);
+    request.extensions_mut().insert(HasMetricsToken(has_metrics_token));
     // The files of the web UI are public, because it is the web UI that asks for the token.
     let path = request.uri().path();
     let is_web_ui = path == "/" || path.starts_with(WEB_UI_FILES) || path.starts_with(WEB_UI_ROUTES);

@@ -31,7 +31,7 @@ use tokio::sync::Semaphore;
 use tokio::task::JoinHandle;
 use tokio_util::sync::CancellationToken;
 
-use self::access::{AdminAccess, Admission, Sockets};
+use self::access::{AdminAccess, HasMetricsToken, Sockets};
 use super::listener::{self, ServerError};
 
 /// The probes of Kubernetes and similar systems.
@@ -232,7 +232,7 @@ fn lines(checks: &[Check], well: bool) -> String {
 
 async fn metrics_text(
     State(source): Source,
-    Extension(admission): Extension<Admission>,
+    Extension(HasMetricsToken(has_metrics_token)): Extension<HasMetricsToken>,
     headers: HeaderMap,
 ) -> Response {
     // A scrape may take a core for a while, so they take turns.
@@ -247,7 +247,7 @@ async fn metrics_text(
         Format::Prometheus
     };
 
-    let shows_users = admission == Admission::Token || !source.has_logins();
+    let shows_users = has_metrics_token || !source.has_logins();
     let names = KafkaNames {
         api: apis::name,
         error: |code| ErrorCode::from_code(code).map_or("UNKNOWN", ErrorCode::name),

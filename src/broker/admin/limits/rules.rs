@@ -10,6 +10,10 @@ use ketcd_config::limits::{Limit, Limits};
 /// The retention of a topic that never deletes records by their age.
 pub const FOR_EVER: Millis = Millis::MAX;
 
+/// The setting for how long the files of deleted segments stay on the disk. They do not count for a limit of
+/// bytes, so a topic under that limit must not keep them longer than the cluster does.
+const DELETE_DELAY: &str = "file.delete.delay.ms";
+
 /// What limits restrict in a single topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct TopicFacts {
@@ -29,6 +33,12 @@ impl TopicFacts {
         if self.deletes { self.retention_ms } else { FOR_EVER }
     }
 
+    /// Returns the topic's [`DELETE_DELAY`] and the cluster's, if the topic's is longer.
+    fn longer_delay_ms(&self) -> Option<(Millis, Millis)> {
+        let (own, of_cluster) = self.overrides.get(DELETE_DELAY)?;
+        own.parse().ok().zip(of_cluster.parse().ok()).filter(|(own, of_cluster)| own > of_cluster)
+    }
+
     /// Lists the limits that the topic breaks.
     pub fn breaches(&self, limits: &Limits) -> Vec<Breach> {
         let least = limits.replicas.filter(|least| self.replicas < *least);
@@ -46,7 +56,9 @@ impl TopicFacts {
             let (own, of_cluster) = self.overrides.get(key)?.clone();
             Some(Breach::Locked { key: key.clone(), own, of_cluster })
         });
-        replicas.into_iter().chain(retention).chain(locked).collect()
+        let delay = limits.bytes.and(self.longer_delay_ms());
+        let delay = delay.map(|(own_ms, most_ms)| Breach::DeleteDelay { own_ms, most_ms });
+        replicas.into_iter().chain(retention).chain(delay).chain(locked).collect()
     }
 
     /// Lists the breaches that are new or worse than those of the topic `before`, which is `None` for a new
@@ -55,6 +67,9 @@ impl TopicFacts {
         let is_worse = |breach: &Breach, before: &Self| match breach {
             Breach::Replicas { has, .. } => *has < before.replicas,
             Breach::Retention { kept_ms, .. } => *kept_ms > before.kept_ms(),
+            Breach::DeleteDelay { own_ms, .. } => {
+                before.longer_delay_ms().is_none_or(|(was, _)| *own_ms > was)
+            }
             Breach::Locked { key, own, .. } => before.overrides.get(key).is_none_or(|(was, _)| was != own),
         };
         let mut breaches = self.breaches(limits);
@@ -68,6 +83,7 @@ impl TopicFacts {
 pub enum Breach {
     Replicas { has: usize, least: usize },
     Retention { kept_ms: Millis, most_ms: Millis, lacks_deletion: bool, is_too_long: bool },
+    DeleteDelay { own_ms: Millis, most_ms: Millis },
     Locked { key: String, own: String, of_cluster: String },
 }
 
@@ -87,6 +103,12 @@ impl fmt::Display for Breach {
                 ];
                 let repair = settings.into_iter().flatten().collect::<Vec<_>>().join(", and ");
                 write!(f, "retention={} by keeping records for {kept}: {repair}", time(most_ms))
+            }
+            Self::DeleteDelay { own_ms, most_ms } => {
+                write!(
+                    f,
+                    "bytes by keeping deleted files for {own_ms} ms: set {DELETE_DELAY}={most_ms} or less"
+                )
             }
             Self::Locked { key, own, of_cluster } => {
                 write!(f, "locked={key} with the value {own}: leave it out, or set {key}={of_cluster}")

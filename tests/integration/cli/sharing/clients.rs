@@ -61,12 +61,15 @@ fn failed_login_has_a_name_only_if_that_user_exists() {
 }
 
 #[test]
-fn metrics_name_users_only_with_a_token_if_clients_log_in() {
+fn metrics_name_users_only_with_the_metrics_token_if_clients_log_in() {
     const OF_ADMIN: &str = "ketcd_user_received_bytes_total{user=\"admin\"}";
     let (status, open) = Secured::start(&[]).broker.admin("/metrics");
     assert!(status == 200 && !open.contains("ketcd_user_"), "{open}");
 
-    let with_token = Secured::start(&["admin.metrics.token=token-of-prometheus"]);
+    let with_token =
+        Secured::start(&["admin.metrics.token=token-of-prometheus", "admin.token=token-of-the-admin"]);
+    let (status, for_admin) = with_token.broker.admin_with_token("/metrics", "token-of-the-admin");
+    assert!(status == 200 && !for_admin.contains("ketcd_user_"), "{for_admin}");
     assert!(with_token.broker.admin_with_token("/metrics", "token-of-prometheus").1.contains(OF_ADMIN));
 }
 

@@ -57,6 +57,29 @@ fn target_with_other_partitions_gets_the_records_by_their_keys() {
 }
 
 #[test]
+fn target_must_exist_and_differ_from_the_source() {
+    let broker = with_source();
+    assert_refused(&run(&broker, "topic copy a a"), &["into itself", "--to"]);
+    assert_refused(&run(&broker, "topic copy a b"), &["\"b\" does not exist"]);
+}
+
+#[test]
+fn group_never_gets_an_offset_outside_of_the_log() {
+    let broker = with_source();
+    run(&broker, "topic create b -p 2 -c retention.ms=-1").ok();
+    let copied = |options| json(&broker, &format!("topic copy a b {options}"))["records"].clone();
+    assert_eq!(copied("--group ahead --from 100"), 0);
+    produce(&broker, "a", &[json!({"partition": 0, "value": "later"})]);
+    assert_eq!(copied("--group ahead"), 1);
+
+    copied("--group overtaken --until 1");
+    run(&broker, "topic trim a --before 2 --yes").ok();
+    assert_refused(&run(&broker, "topic copy a b --group overtaken"), &["no offset 1", "group seek"]);
+    assert_refused(&run(&broker, "topic copy a b --group new --from 0"), &["no offset 0", "--from start"]);
+    assert_eq!(copied("--group new --from start"), 3);
+}
+
+#[test]
 fn records_that_retention_would_delete_at_once_are_refused_unless_they_get_new_timestamps() {
     let broker = with_source();
     run(&broker, "topic create b -p 2").ok();

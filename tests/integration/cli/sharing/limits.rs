@@ -84,7 +84,12 @@ fn prefix_over_its_bytes_refuses_writes_until_a_trim_makes_room() {
     health_has("will refuse writes");
     produce("shop.a", 20_000).ok();
     health_has("leads refuse writes");
-    assert_refused(&produce("shop.a", 1), &["POLICY_VIOLATION", "prefix shop.", "their limit is 97.7 KiB"]);
+    assert_refused(
+        &produce("shop.a", 1),
+        &["POLICY_VIOLATION", "prefix shop.", "their limit is 97.7 KiB", "ketcd topic trim shop.a"],
+    );
+    assert_violates(&broker, "topic alter shop.a -c file.delete.delay.ms=1d", &["delay.ms=60000 or less"]);
+    run(&broker, "topic alter shop.a -c file.delete.delay.ms=0").ok();
     produce("other", 200_000).ok();
     assert_eq!(run(&broker, "topic consume shop.a --group g --from start -e").ok().len(), 110_002);
 
