@@ -98,6 +98,17 @@ impl Limits {
             locked: text(Limit::Locked).into_iter().flat_map(|it| it.split(',')).map(str::to_owned).collect(),
         }
     }
+
+    /// Whether `limit` is set.
+    pub const fn has(&self, limit: Limit) -> bool {
+        match limit {
+            Limit::Partitions => self.partitions.is_some(),
+            Limit::Replicas => self.replicas.is_some(),
+            Limit::Retention => self.retention_ms.is_some(),
+            Limit::Bytes => self.bytes.is_some(),
+            Limit::Locked => !self.locked.is_empty(),
+        }
+    }
 }
 
 #[cfg(test)]

@@ -10,9 +10,14 @@ use ketcd_config::limits::{Limit, Limits};
 /// The retention of a topic that never deletes records by their age.
 pub const FOR_EVER: Millis = Millis::MAX;
 
-/// The setting for how long the files of deleted segments stay on the disk. They do not count for a limit of
-/// bytes, so a topic under that limit must not keep them longer than the cluster does.
-const DELETE_DELAY: &str = "file.delete.delay.ms";
+/// The settings with which a topic could get past a limit, so that it must not raise them above the cluster's
+/// values. The files of deleted segments do not count as bytes, and a segment ages only from its largest
+/// timestamp on.
+const CAPPED: [(Limit, &str); 3] = [
+    (Limit::Bytes, "file.delete.delay.ms"),
+    (Limit::Retention, "message.timestamp.after.max.ms"),
+    (Limit::Retention, "segment.ms"),
+];
 
 /// What limits restrict in a single topic.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -33,9 +38,9 @@ impl TopicFacts {
         if self.deletes { self.retention_ms } else { FOR_EVER }
     }
 
-    /// Returns the topic's [`DELETE_DELAY`] and the cluster's, if the topic's is longer.
-    fn longer_delay_ms(&self) -> Option<(Millis, Millis)> {
-        let (own, of_cluster) = self.overrides.get(DELETE_DELAY)?;
+    /// Returns the topic's value of a setting and the cluster's, if the topic's is higher.
+    fn raised_ms(&self, key: &str) -> Option<(Millis, Millis)> {
+        let (own, of_cluster) = self.overrides.get(key)?;
         own.parse().ok().zip(of_cluster.parse().ok()).filter(|(own, of_cluster)| own > of_cluster)
     }
 
@@ -56,9 +61,11 @@ impl TopicFacts {
             let (own, of_cluster) = self.overrides.get(key)?.clone();
             Some(Breach::Locked { key: key.clone(), own, of_cluster })
         });
-        let delay = limits.bytes.and(self.longer_delay_ms());
-        let delay = delay.map(|(own_ms, most_ms)| Breach::DeleteDelay { own_ms, most_ms });
-        replicas.into_iter().chain(retention).chain(delay).chain(locked).collect()
+
+        let raised = CAPPED.into_iter().filter(|(limit, _)| limits.has(*limit)).filter_map(|(limit, key)| {
+            self.raised_ms(key).map(|(own_ms, most_ms)| Breach::Raised { limit, key, own_ms, most_ms })
+        });
+        replicas.into_iter().chain(retention).chain(locked).chain(raised).collect()
     }
 
     /// Lists the breaches that are new or worse than those of the topic `before`, which is `None` for a new
@@ -67,9 +74,7 @@ impl TopicFacts {
         let is_worse = |breach: &Breach, before: &Self| match breach {
             Breach::Replicas { has, .. } => *has < before.replicas,
             Breach::Retention { kept_ms, .. } => *kept_ms > before.kept_ms(),
-            Breach::DeleteDelay { own_ms, .. } => {
-                before.longer_delay_ms().is_none_or(|(was, _)| *own_ms > was)
-            }
+            Breach::Raised { key, own_ms, .. } => before.raised_ms(key).is_none_or(|(was, _)| *own_ms > was),
             Breach::Locked { key, own, .. } => before.overrides.get(key).is_none_or(|(was, _)| was != own),
         };
         let mut breaches = self.breaches(limits);
@@ -83,7 +88,7 @@ impl TopicFacts {
 pub enum Breach {
     Replicas { has: usize, least: usize },
     Retention { kept_ms: Millis, most_ms: Millis, lacks_deletion: bool, is_too_long: bool },
-    DeleteDelay { own_ms: Millis, most_ms: Millis },
+    Raised { limit: Limit, key: &'static str, own_ms: Millis, most_ms: Millis },
     Locked { key: String, own: String, of_cluster: String },
 }
 
@@ -104,11 +109,8 @@ impl fmt::Display for Breach {
                 let repair = settings.into_iter().flatten().collect::<Vec<_>>().join(", and ");
                 write!(f, "retention={} by keeping records for {kept}: {repair}", time(most_ms))
             }
-            Self::DeleteDelay { own_ms, most_ms } => {
-                write!(
-                    f,
-                    "bytes by keeping deleted files for {own_ms} ms: set {DELETE_DELAY}={most_ms} or less"
-                )
+            Self::Raised { limit, key, own_ms, most_ms } => {
+                write!(f, "{} with {key}={own_ms}: set {key}={most_ms} or less", limit.name())
             }
             Self::Locked { key, own, of_cluster } => {
                 write!(f, "locked={key} with the value {own}: leave it out, or set {key}={of_cluster}")
@@ -141,11 +143,11 @@ mod tests {
     fn each_breach_names_its_limit_and_the_value_to_set() {
         assert_eq!(topic(3, 7 * DAY_MS, None).breaches(&limits()), []);
         assert_eq!(
-            texts(&topic(1, 8 * DAY_MS, Some("9")).breaches(&limits())),
+            texts(&topic(1, 8 * DAY_MS, Some("4")).breaches(&limits())),
             [
                 "replicas=3 with 1 replica: give it a replication factor of 3",
                 "retention=7days by keeping records for 8days: set retention.ms=604800000 or less",
-                "locked=segment.ms with the value 9: leave it out, or set segment.ms=5",
+                "locked=segment.ms with the value 4: leave it out, or set segment.ms=5",
             ]
         );
     }
@@ -160,14 +162,27 @@ mod tests {
     }
 
     #[test]
+    fn setting_that_gets_past_a_limit_may_not_be_raised() {
+        let limits = Limits { locked: Vec::new(), ..limits() };
+        let with = |segment_ms| topic(3, DAY_MS, Some(segment_ms));
+        assert_eq!(
+            texts(&with("9").breaches(&limits)),
+            ["retention with segment.ms=9: set segment.ms=5 or less"]
+        );
+        assert_eq!(with("9").breaches(&Limits { bytes: Some(1), ..Limits::default() }), []);
+        let worse = |after| with(after).worse_breaches(Some(&with("9")), &limits).len();
+        assert_eq!(["4", "8", "10"].map(worse), [0, 0, 1]);
+    }
+
+    #[test]
     fn change_is_allowed_unless_it_makes_a_breach_worse() {
-        let before = topic(2, 30 * DAY_MS, Some("9"));
+        let before = topic(2, 30 * DAY_MS, Some("4"));
         for (after, worse) in [
             (before.clone(), 0),
             (topic(2, 20 * DAY_MS, None), 0),
-            (topic(1, 30 * DAY_MS, Some("9")), 1),
-            (topic(2, FOR_EVER, Some("9")), 1),
-            (topic(3, DAY_MS, Some("8")), 1),
+            (topic(1, 30 * DAY_MS, Some("4")), 1),
+            (topic(2, FOR_EVER, Some("4")), 1),
+            (topic(3, DAY_MS, Some("3")), 1),
         ] {
             assert_eq!(after.worse_breaches(Some(&before), &limits()).len(), worse, "{after:?}");
         }

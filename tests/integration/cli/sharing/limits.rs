@@ -33,6 +33,7 @@ fn creations_and_changes_that_break_a_limit_are_refused_with_the_value_to_set() 
         &["add delete to cleanup.policy"],
     );
     assert_violates(&broker, "topic alter shop.a -c segment.ms=1h", &["locked=segment.ms"]);
+    assert_violates(&broker, "topic alter shop.a -c message.timestamp.after.max.ms=9d", &["3600000 or less"]);
     run(&broker, "topic alter shop.a -p 5 -c retention.ms=1d").ok();
 
     let listed = json(&broker, "limit list");
