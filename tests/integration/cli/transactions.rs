@@ -114,6 +114,7 @@ fn copy_leaves_out_aborted_and_open_transactions_whose_age_is_a_metric() {
     broker.run_with(&["topic", "produce", "t"], "committed\n").ok();
     block_on(async { write(&mut broker.peer().await, "open", "t", 12).await });
 
+    run("topic create copy").ok();
     run("topic copy t copy --new-timestamps").ok();
     assert_eq!(run("topic consume copy --until end").ok(), "committed\n");
     assert!(oldest_open() > 0.0);

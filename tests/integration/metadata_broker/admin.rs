@@ -2,6 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use etcd_client::{GetOptions, SortOrder, SortTarget};
 use futures_util::future::join_all;
 use harness::store::Server;
 use harness::{TIMEOUT, eventually, in_time};
@@ -350,19 +351,26 @@ async fn producer_ids_are_unique(server: &mut Server) {
 
 async fn the_audit_trail_is_sequential_and_bounded(server: &mut Server) {
     let broker = Broker::start(&server.endpoint(), 1).await;
-    // Each of these characters takes six bytes in etcd.
-    let filler = "\u{1}".repeat(2_400);
-    let written = i64::try_from(AUDIT_BYTES_KEPT / 14_000).unwrap();
-    (0..written).for_each(|n| broker.metadata.add_to_trail("User:a", &filler, n));
+    // Each of these characters takes four bytes in etcd.
+    let filler = "\u{10000}".repeat(2_400);
+    let written = i64::try_from(AUDIT_BYTES_KEPT / 9_000).unwrap();
+    (1..written).for_each(|n| broker.metadata.add_to_trail("User:a", &filler, n));
+    broker.metadata.add_to_trail("User:a", "newest", written);
 
-    let trail = eventually("the newest entry", async || {
-        let trail = broker.metadata.audit_trail(|_| true, usize::MAX).await.unwrap();
-        trail.entries.back().is_some_and(|entry| entry.revision == written - 1).then_some(trail.entries)
-    });
-    let kept: Vec<i64> = trail.await.iter().map(|entry| entry.revision).collect();
-    let kept_bytes = kept.len() * 14_400;
+    // Reading the whole trail again and again would leave the writer too little of the processor.
+    let mut etcd = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
+    let last = GetOptions::new().with_prefix().with_sort(SortTarget::Key, SortOrder::Descend).with_limit(1);
+    eventually("the newest entry", async || {
+        let found = etcd.get("/ketcd/test/audit/", Some(last.clone())).await.unwrap();
+        found.kvs().iter().any(|entry| entry.value_str().unwrap().contains("newest"))
+    })
+    .await;
+
+    let trail = broker.metadata.audit_trail(|_| true, usize::MAX).await.unwrap();
+    let kept: Vec<i64> = trail.entries.iter().map(|entry| entry.revision).collect();
+    let kept_bytes = (kept.len() - 1) * 9_600;
     assert!((AUDIT_BYTES_KEPT / 100 * 95..=AUDIT_BYTES_KEPT).contains(&kept_bytes), "{kept_bytes}");
-    assert!(kept.iter().copied().eq(kept[0]..written));
+    assert!(kept.iter().copied().eq(kept[0]..=written));
     assert_eq!(broker.metadata.counters().audit_dropped, 0);
 }
 
