@@ -38,6 +38,9 @@ pub struct Member {
     /// By partition: the offset after what was printed, and the last one that was committed.
     read: BTreeMap<i32, i64>,
     committed: BTreeMap<i32, i64>,
+    /// The offsets that `from` names beyond the ends of partitions. They are never committed, because the
+    /// group would skip the records that are later written before them.
+    beyond_end: BTreeMap<i32, i64>,
     next_heartbeat: Moment,
     /// Assigned partitions that are not read yet.
     pub leaderless: Leaderless,
@@ -132,6 +135,7 @@ impl Member {
     async fn commit(&mut self, cluster: &mut Cluster, topic: &str) -> Outcome<bool> {
         let new =
             self.read.iter().filter(|(partition, offset)| self.committed.get(partition) != Some(offset));
+        let new = new.filter(|(partition, offset)| self.beyond_end.get(partition) != Some(offset));
         let mut new: BTreeMap<i32, i64> = new.map(|(partition, offset)| (*partition, *offset)).collect();
         let Some(generation) = self.generation else { return Ok(true) };
         if new.is_empty() {
@@ -231,10 +235,12 @@ impl Member {
 
     /// Moves positions to the committed offsets. If retention has deleted the records there, reading begins
     /// at the first one that is left.
-    fn with_committed(&self, mut positions: BTreeMap<i32, Position>) -> BTreeMap<i32, Position> {
+    fn with_committed(&mut self, mut positions: BTreeMap<i32, Position>) -> BTreeMap<i32, Position> {
         for (partition, position) in &mut positions {
             if let Some(committed) = self.committed.get(partition) {
                 position.offset = position.start.max(*committed);
+            } else if position.offset > position.end {
+                self.beyond_end.insert(*partition, position.offset);
             }
         }
         positions

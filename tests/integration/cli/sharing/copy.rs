@@ -80,6 +80,15 @@ fn group_never_gets_an_offset_outside_of_the_log() {
 }
 
 #[test]
+fn consumer_does_not_commit_an_offset_beyond_the_end() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    broker.run_with(&["topic", "produce", "t"], "a\n").ok();
+    assert_eq!(run(&broker, "topic consume t --group g --from 2 --until end").ok(), "");
+    broker.run_with(&["topic", "produce", "t"], "b\nc\n").ok();
+    assert_eq!(run(&broker, "topic consume t --group g --from 1 --until end").ok(), "b\nc\n");
+}
+
+#[test]
 fn records_that_retention_would_delete_at_once_are_refused_unless_they_get_new_timestamps() {
     let broker = with_source();
     run(&broker, "topic create b -p 2").ok();
