@@ -72,9 +72,7 @@ pub async fn run(args: WhyArgs) -> Outcome {
             let options = ConnectArgs { bootstrap, timeout: args.etcd.timeout, security };
             let mut cluster = connect(&options).await?;
             if let Err(missing @ Error { kind: ErrorKind::Failed, .. }) = cluster.topic(name).await {
-                // The whole argument may be the name of a topic, such as `orders-2`.
-                let whole = deletion_of(&mut cluster, &args.partition).await;
-                return Err(whole.or(deletion_of(&mut cluster, name).await).unwrap_or(missing));
+                return Err(deletion(&mut cluster, &args.partition, name).await.unwrap_or(missing));
             }
             from_broker(&mut cluster, name, index).await?
         }
@@ -87,6 +85,15 @@ pub async fn run(args: WhyArgs) -> Outcome {
         Format::Plain => replicas_table(&report, format).render(format),
         _ => screen(&report, format),
     })
+}
+
+/// Asks for the deletion of the topic `name`, or of a topic whose name is the whole `argument`, such as
+/// `orders-2`. Each question makes a broker read the whole history.
+async fn deletion(cluster: &mut Cluster, argument: &str, name: &str) -> Option<Error> {
+    match deletion_of(cluster, argument).await {
+        None if name != argument => deletion_of(cluster, name).await,
+        found => found,
+    }
 }
 
 async fn from_etcd(args: &WhyArgs, name: &str, index: usize) -> Outcome<PartitionReport> {

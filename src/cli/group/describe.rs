@@ -48,9 +48,10 @@ struct Described {
 
 /// `-o plain` has only the rows of the members.
 fn rebalances(rebalances: Option<&[Rebalance]>, format: Format) -> Screen {
-    let Some(rebalances @ [_, ..]) = rebalances.filter(|_| format != Format::Plain) else {
+    let rebalances = rebalances.unwrap_or_default();
+    if rebalances.is_empty() || format == Format::Plain {
         return Screen::default();
-    };
+    }
     let table = Table::new(&["REBALANCE", "REASON", "CAUSED BY", "CLIENT'S REASON"]);
     Screen::line("")
         + table.rows(rebalances, |it| json!([it.at, it.reason, it.member, it.client_reason])).render(format)

@@ -44,7 +44,8 @@ pub struct SourceArgs {
 impl SourceArgs {
     fn cluster(&self) -> OtherCluster<'_> {
         let Self { from, from_config, settings } = self;
-        let (brokers, config) = (from.as_deref(), from_config.as_ref());
+        let brokers = from.as_deref();
+        let config = from_config.as_ref();
         OtherCluster { role: "source", option: "from", brokers, config, settings, mark: at_source }
     }
 

@@ -172,17 +172,22 @@ impl CopyArgs {
     /// Returns the offset at which the copy of a partition begins. It must lie in the log, because the group
     /// commits it, and would skip the records that are later written before it.
     fn first_offset(&self, partition: i32, from: &Position, committed: Option<i64>) -> Outcome<i64> {
-        let (source, Position { start, end, .. }) = (&self.source, *from);
+        let source = &self.source;
+        let Position { start, end, .. } = *from;
         let offset = committed.unwrap_or_else(|| from.offset.min(end));
         if (start..=end).contains(&offset) {
             return Ok(offset);
         }
 
         let cause = format!("{source}-{partition} has no offset {offset}: its log is from {start} to {end}");
-        Err(Error::failure(cause).help(match self.group.as_ref().filter(|_| committed.is_some()) {
-            Some(group) => format!("move the group: ketcd group seek {group} --topic {source} --to-earliest"),
-            None => "begin elsewhere: --from start".to_owned(),
-        }))
+        let help = if let Some(group) = &self.group
+            && committed.is_some()
+        {
+            format!("move the group: ketcd group seek {group} --topic {source} --to-earliest")
+        } else {
+            "begin elsewhere: --from start".to_owned()
+        };
+        Err(Error::failure(cause).help(help))
     }
 
     /// Refuses a target that does not exist, or that is the source itself. Both are usually typing errors.
