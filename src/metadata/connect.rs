@@ -7,7 +7,7 @@ use std::time::Duration;
 use futures_util::future::BoxFuture;
 use ketcd_base::types::{BrokerId, task};
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, oneshot, watch};
+use tokio::sync::{oneshot, watch};
 use tokio_util::sync::CancellationToken;
 
 use super::changes::audit;
@@ -80,10 +80,11 @@ impl Metadata {
                 return Err(MetadataError::Unreachable { why, since: FIRST_IMAGE_TIMEOUT });
             }
 
-            let (audit, entries) = mpsc::channel(audit::WAITING_MAX);
+            let audit = audit::writer::Queue::default();
             let audit_writer = Task { closing: CancellationToken::new(), ended: CancellationToken::new() };
             let written = audit_writer.ended.clone().drop_guard();
-            let write = audit::write_entries(context.clone(), entries, audit_writer.closing.clone());
+            let write =
+                audit::writer::write_entries(context.clone(), audit.clone(), audit_writer.closing.clone());
             task::spawn_on(&runtime, async move {
                 write.await;
                 drop(written);

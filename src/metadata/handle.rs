@@ -9,7 +9,7 @@ use ketcd_base::{debug, info};
 use serde::Serialize;
 use serde::de::DeserializeOwned;
 use tokio::runtime::Handle;
-use tokio::sync::{mpsc, watch};
+use tokio::sync::watch;
 use tokio_util::sync::CancellationToken;
 
 use super::changes::producer_ids::ProducerIds;
@@ -19,7 +19,7 @@ use super::error::MetadataError;
 use super::etcd::certificates::EtcdCertificates;
 use super::etcd::maintenance::EtcdDatabase;
 use super::image::ClusterImage;
-use super::keys::{AuditValue, Key, Record};
+use super::keys::Key;
 use super::session::SessionState;
 
 /// How long a graceful stop waits for the last audit entries.
@@ -35,7 +35,7 @@ pub(super) struct Inner {
     pub producer_ids: Arc<ProducerIds>,
     pub database: watch::Receiver<EtcdDatabase>,
     pub certificates: watch::Receiver<EtcdCertificates>,
-    pub audit: mpsc::Sender<Record<AuditValue>>,
+    pub audit: audit::writer::Queue,
     /// The metadata thread's runtime, where changes run.
     pub runtime: Handle,
     pub audit_writer: Task,
@@ -197,16 +197,6 @@ impl Metadata {
     pub fn log_change(who: &str, what: &str) {
         let (who, what) = audit::texts(who, what);
         info!(who, what, "the cluster was changed");
-    }
-
-    /// Never waits; if the queue is full, the entry is dropped and counted.
-    pub fn add_to_trail(&self, who: &str, what: &str, revision: i64) {
-        let (who, what) = audit::texts(who, what);
-        let at_ms = self.0.context.clock.now_ms();
-        let entry = AuditValue { at_ms, broker: self.broker_id(), who, what, revision };
-        if self.0.audit.try_send(Record::new(entry)).is_err() {
-            self.0.context.counters.lock().audit_dropped += 1;
-        }
     }
 
     /// A new producer id from the current block, without waiting; `None` if the block is used up and the next

@@ -149,15 +149,12 @@ pub fn create_topic(
     with_registrations(txn, keys, brokers)
 }
 
-/// Appends encoded audit entries under their numbers, and deletes all entries before `keep_from`.
-pub fn append_audit(keys: &Keys, entries: Vec<(u64, Vec<u8>)>, keep_from: u64) -> GuardedTxn {
+/// Appends encoded audit entries under their numbers.
+pub fn append_audit(keys: &Keys, entries: Vec<(u64, Vec<u8>)>) -> GuardedTxn {
     let mut txn = GuardedTxn::new("audit entries");
     for (n, entry) in entries {
         let key = keys.bytes(&Key::Audit(n));
         txn = txn.when(Guard::CreatedAt(key.clone(), 0)).put(key, entry);
-    }
-    if keep_from > 0 {
-        txn = txn.delete_range(keys.family(&Key::Audit(0)), keys.bytes(&Key::Audit(keep_from)));
     }
     txn
 }
@@ -280,16 +277,15 @@ pub(crate) mod tests {
     }
 
     #[test]
-    fn audit_entries_are_numbered_and_bounded() {
+    fn audit_entries_take_only_free_numbers() {
         let keys = Keys::under("/k");
-        let txn = append_audit(&keys, vec![(1001, Vec::new()), (1002, Vec::new())], 3);
+        let txn = append_audit(&keys, vec![(1001, Vec::new()), (1002, Vec::new())]);
         assert_eq!(
             script(&txn)[1..],
             [
                 "created /k/audit/00000000000000001002 = 0",
                 "put /k/audit/00000000000000001001 lease 0",
                 "put /k/audit/00000000000000001002 lease 0",
-                "delete /k/audit/ .. /k/audit/00000000000000000003",
             ]
         );
     }

@@ -29,7 +29,7 @@ crate::on_every_server!(
     ballot_with_false_condition_is_rejected_without_the_others,
     configuration_of_missing_topic_is_refused,
     producer_ids_are_unique,
-    the_audit_trail_is_sequential_and_bounded,
+    full_audit_trail_loses_only_the_oldest_entries_of_the_user_who_fills_it,
     the_inspector_lists_and_watches,
 );
 
@@ -349,28 +349,34 @@ async fn producer_ids_are_unique(server: &mut Server) {
     brokers[0].until("a prefetched block", |metadata| metadata.try_next_producer_id().is_some()).await;
 }
 
-async fn the_audit_trail_is_sequential_and_bounded(server: &mut Server) {
+async fn full_audit_trail_loses_only_the_oldest_entries_of_the_user_who_fills_it(server: &mut Server) {
     let broker = Broker::start(&server.endpoint(), 1).await;
     // Each of these characters takes four bytes in etcd.
     let filler = "\u{10000}".repeat(2_400);
-    let written = i64::try_from(AUDIT_BYTES_KEPT / 9_000).unwrap();
-    (1..written).for_each(|n| broker.metadata.add_to_trail("User:a", &filler, n));
-    broker.metadata.add_to_trail("User:a", "newest", written);
+    let half = i64::try_from(AUDIT_BYTES_KEPT / 2 / 9_600).unwrap();
+    broker.metadata.add_to_trail("User:ops cli@::1", "oldest", 0);
 
     // Reading the whole trail again and again would leave the writer too little of the processor.
     let mut etcd = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
-    let last = GetOptions::new().with_prefix().with_sort(SortTarget::Key, SortOrder::Descend).with_limit(1);
-    eventually("the newest entry", async || {
-        let found = etcd.get("/ketcd/test/audit/", Some(last.clone())).await.unwrap();
-        found.kvs().iter().any(|entry| entry.value_str().unwrap().contains("newest"))
-    })
-    .await;
+    let last = GetOptions::new().with_prefix().with_sort(SortTarget::Key, SortOrder::Descend).with_limit(20);
+    for round in 0..3 {
+        let revisions = round * half + 1..=(round + 1) * half;
+        let newest = format!("\"revision\":{}", revisions.end());
+        revisions.for_each(|n| broker.metadata.add_to_trail(&format!("User:shop {n}@::1"), &filler, n));
+        eventually("the newest entry", async || {
+            let found = etcd.get("/ketcd/test/audit/", Some(last.clone())).await.unwrap();
+            found.kvs().iter().any(|entry| entry.value_str().unwrap().contains(&newest))
+        })
+        .await;
+    }
 
     let trail = broker.metadata.audit_trail(|_| true, usize::MAX).await.unwrap();
-    let kept: Vec<i64> = trail.entries.iter().map(|entry| entry.revision).collect();
-    let kept_bytes = (kept.len() - 1) * 9_600;
-    assert!((AUDIT_BYTES_KEPT / 100 * 95..=AUDIT_BYTES_KEPT).contains(&kept_bytes), "{kept_bytes}");
-    assert!(kept.iter().copied().eq(kept[0]..=written));
+    assert_eq!(trail.entries[0].what, "oldest");
+    assert!(trail.entries.iter().any(|entry| entry.what.contains("changes of User:shop until")));
+    let kept: Vec<i64> = trail.entries.iter().map(|entry| entry.revision).filter(|n| *n > 0).collect();
+    let kept_bytes = kept.len() * 9_600;
+    assert!((AUDIT_BYTES_KEPT / 100 * 80..=AUDIT_BYTES_KEPT).contains(&kept_bytes), "{kept_bytes}");
+    assert!(kept.iter().copied().eq(kept[0]..=3 * half));
     assert_eq!(broker.metadata.counters().audit_dropped, 0);
 }
 
