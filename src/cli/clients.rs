@@ -6,6 +6,7 @@ use ketcd_client::reports::{ClientFigures, ClientFilter};
 use ketcd_operations::clients::{self, Client};
 
 use super::prelude::*;
+use super::security::acl::user;
 
 /// The most topics that a cell of `-o table` names.
 const TOPICS_NAMED_MAX: usize = 3;
@@ -27,7 +28,7 @@ pub struct ClientsArgs {
     #[arg(long, value_name = "TOPIC")]
     topic: Option<String>,
     /// Only the clients of this user
-    #[arg(long, value_name = "USER")]
+    #[arg(long, value_name = "USER", value_parser = user)]
     user: Option<String>,
     /// Only what the clients do on this broker
     #[arg(long, value_name = "ID")]
@@ -70,9 +71,9 @@ impl Figure {
 /// Runs the command.
 pub async fn run(args: ClientsArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
-    let user = args.user.map(|user| user.strip_prefix("User:").unwrap_or(&user).to_owned());
     let mut list =
-        clients::list(&mut cluster, &ClientFilter { topic: args.topic, user }, args.broker).await?;
+        clients::list(&mut cluster, &ClientFilter { topic: args.topic, user: args.user }, args.broker)
+            .await?;
     let figure = |client: &Client| args.sort.of(&client.report.figures);
     list.clients.sort_by(|a, b| figure(b).total_cmp(&figure(a)));
 

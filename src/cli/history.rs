@@ -6,6 +6,7 @@ use ketcd_operations::client::start::Start;
 use ketcd_operations::history;
 
 use super::prelude::*;
+use super::security::acl::user;
 
 /// Options of `ketcd history`.
 #[derive(Debug, clap::Args)]
@@ -16,8 +17,8 @@ Examples:
   ketcd history --user alice --since 7d
   ketcd history --search ACLs -n 500 -o json
 
-The cluster keeps its changes for 90 days, or the newest 16 MiB of them. Reading them needs the permissions \
-Describe and DescribeConfigs on the cluster.")]
+The cluster keeps its changes for 90 days, in 16 MiB. If that is full, the user with the most changes loses its \
+oldest ones. Reading them needs the permissions Describe and DescribeConfigs on the cluster.")]
 pub struct HistoryArgs {
     /// Only the changes of this topic, and of the ACLs that apply to it
     #[arg(long, value_name = "TOPIC")]
@@ -26,7 +27,7 @@ pub struct HistoryArgs {
     #[arg(long, value_name = "GROUP")]
     group: Option<String>,
     /// Only the changes that this user has made
-    #[arg(long, value_name = "USER")]
+    #[arg(long, value_name = "USER", value_parser = user)]
     user: Option<String>,
     /// Only the entries that contain this text
     #[arg(long, value_name = "TEXT")]
@@ -49,7 +50,6 @@ fn time(text: &str) -> Result<Millis, &'static str> {
 /// Runs the command.
 pub async fn run(args: HistoryArgs) -> Outcome {
     let HistoryArgs { topic, group, user, search: text, since: since_ms, count: most, common } = args;
-    let user = user.map(|user| user.strip_prefix("User:").unwrap_or(&user).to_owned());
     let filter = HistoryFilter { topic, group, user, text, since_ms, most };
     let history = history::read(&mut connect(&common.connect).await?, &filter).await?;
 

@@ -71,6 +71,10 @@ pub struct UnsetArgs {
 fn limit_and_value(text: &str) -> Result<(Limit, String), String> {
     let (name, value) = key_value(text)?;
     let limit = Limit::parse(&name)?;
+    // A bare number would mean milliseconds, which hardly anybody intends.
+    if limit == Limit::Retention && value.trim().parse::<u64>().is_ok() {
+        return Err(format!("retention needs a unit, such as {value}d or {value}ms"));
+    }
     Ok((limit, limit.stored(&value)?))
 }
 
@@ -78,7 +82,7 @@ async fn list(args: ListArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let prefixes = limits::list(&mut cluster).await?;
     if prefixes.is_empty() && matches!(args.common.output.format, Format::Table | Format::Wide) {
-        message!("no limits yet; set some: ketcd limit set PREFIX partitions=N");
+        message!("no limits that you may see; set some: ketcd limit set PREFIX partitions=N");
         return Ok(());
     }
     args.common.output.print(&prefixes, |format| screen(&prefixes, format))?;
@@ -90,7 +94,7 @@ async fn set(args: SetArgs) -> Outcome {
     let values = args.limits.iter().map(|(limit, value)| (limit.name(), Some(value.as_str())));
     alter(&mut cluster, &args.prefix, values).await?;
 
-    // Alter on the cluster allows to set limits, but not to read them.
+    // The limits are set, so the command succeeds also if it cannot show them.
     let mut prefixes = limits::list(&mut cluster).await.unwrap_or_default();
     prefixes.retain(|it| it.report.prefix == args.prefix);
     args.common.output.print(&prefixes, |format| {
@@ -103,14 +107,15 @@ async fn unset(args: UnsetArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let UnsetArgs { prefix, limits, common } = args;
     let known = limits::of_bootstrap_broker(&mut cluster).await;
+    let removed =
+        Vec::from_iter(if limits.is_empty() { &Limit::ALL[..] } else { &limits }.iter().map(|it| it.name()));
+    alter(&mut cluster, &prefix, removed.iter().map(|name| (*name, None))).await?;
+    // Only a user who may remove limits sees all of them, so this check comes after the removal.
     if known.is_ok_and(|known| known.iter().all(|it| it.prefix != prefix)) {
         return Err(Error::failure(format!("prefix {prefix:?} has no limits"))
             .help("list the limits: ketcd limit list"));
     }
 
-    let removed =
-        Vec::from_iter(if limits.is_empty() { &Limit::ALL[..] } else { &limits }.iter().map(|it| it.name()));
-    alter(&mut cluster, &prefix, removed.iter().map(|name| (*name, None))).await?;
     common.output.print(&json!({ "prefix": prefix, "removed": removed }), |_| {
         message!("prefix {prefix} has no limit of {} now", removed.join(", "));
         Screen::default()

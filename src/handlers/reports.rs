@@ -1,13 +1,14 @@
 //! The table of all [reports](ketcd_client::reports) that a broker gives: who may ask for each one, and which
 //! part of the broker answers. DescribeConfigs returns them as read-only entries.
 
+use std::collections::BTreeMap;
 use std::future::ready;
 use std::sync::{Arc, LazyLock};
 
 use futures_util::future::BoxFuture;
 use ketcd_base::types::{BrokerId, TopicPartition};
 use ketcd_broker::admin::assignment::Hosts;
-use ketcd_broker::admin::configs::broker_entity;
+use ketcd_broker::admin::configs::{broker_entity, entries};
 use ketcd_broker::controller::rebalance_preview;
 use ketcd_broker::election::{by_logs, damaged};
 use ketcd_broker::errors::ApiError;
@@ -15,9 +16,9 @@ use ketcd_broker::reports::{history, why};
 use ketcd_broker::{Broker, links, tiering};
 use ketcd_client::reports::{
     Argument, CLIENTS, ClientFilter, ClientList, DAMAGED, DELETED_TOPICS, DRAIN_PREVIEW, HISTORY, HOLES,
-    LIMITS, LINK, LOGS, LOSSES, MIRROR, NODES, OFFLINE_BROKERS, PROBLEMS, PROMOTED, PartitionReport,
-    REBALANCE_PREVIEW, REBALANCES, REMOVALS, RESTORED_LOGS, Rebalance, RebalancePreview, Report, STATUS,
-    STRAYS, TIERS, WARNINGS, WHY,
+    LIMITS, LINK, LOGS, LOSSES, LimitReport, MIRROR, NODES, OFFLINE_BROKERS, PROBLEMS, PROMOTED,
+    PartitionReport, REBALANCE_PREVIEW, REBALANCES, REMOVALS, RESTORED_LOGS, Rebalance, RebalancePreview,
+    Report, STATUS, STRAYS, TIERS, WARNINGS, WHY, WRITER_SETTING_KEYS, WRITER_SETTINGS,
 };
 use ketcd_coordinator::group::shard::GroupShard;
 use ketcd_coordinator::runtime::AnyCoordinator as _;
@@ -47,9 +48,7 @@ pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
         Question::new(&HISTORY, Scope::History, async |asked, filter| {
             Ok(asked.broker.reports.history(filter).await?)
         }),
-        Question::new(&LIMITS, Scope::Cluster, async |asked, ()| {
-            on_storage_thread(asked.broker, |broker| broker.admin.limit_reports()).await
-        }),
+        Question::new(&LIMITS, Scope::ClusterForAnyone, |asked, ()| limits(asked)),
         Question::new(&REBALANCES, Scope::Group, async |asked, ()| rebalances(&asked)),
         Question::new(&REBALANCE_PREVIEW, Scope::Broker, |asked, ()| preview(asked, None)),
         Question::new(&DRAIN_PREVIEW, Scope::Broker, |asked, drained| preview(asked, Some(drained))),
@@ -68,6 +67,7 @@ pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
         Question::new(&DAMAGED, Scope::Topic, async |asked, ()| {
             Ok(asked.broker.admin.damaged_replicas(asked.topic()?).await)
         }),
+        Question::new(&WRITER_SETTINGS, Scope::TopicForWriter, async |asked, ()| writer_settings(&asked)),
         Question::new(&WHY, Scope::TopicAndCluster, explain),
     ]
 });
@@ -94,14 +94,17 @@ enum Scope {
     Peer,
     /// This broker, for every user. The report shows each user only what that user may see.
     BrokerForAnyone,
-    /// The cluster, which is the broker without a name, for a user with DescribeConfigs on the cluster.
-    Cluster,
+    /// The cluster, which is the broker without a name, for every user. The report shows each user only what
+    /// that user may see.
+    ClusterForAnyone,
     /// The cluster, for a user who may see what other users do: see [`Access::sees_users`].
     History,
     /// A group, for a user with Describe on it.
     Group,
     /// A topic, for a user with DescribeConfigs on it.
     Topic,
+    /// A topic, for a user with Write on it.
+    TopicForWriter,
     /// A topic, for a user with DescribeConfigs on it and on the cluster.
     TopicAndCluster,
 }
@@ -163,9 +166,11 @@ impl Question {
             Scope::Broker | Scope::Peer | Scope::BrokerForAnyone => {
                 resource_type == RESOURCE_BROKER && is_plain_id(resource_name)
             }
-            Scope::Cluster | Scope::History => resource_type == RESOURCE_BROKER && resource_name.is_empty(),
+            Scope::ClusterForAnyone | Scope::History => {
+                resource_type == RESOURCE_BROKER && resource_name.is_empty()
+            }
             Scope::Group => resource_type == RESOURCE_GROUP,
-            Scope::Topic | Scope::TopicAndCluster => resource_type == RESOURCE_TOPIC,
+            Scope::Topic | Scope::TopicForWriter | Scope::TopicAndCluster => resource_type == RESOURCE_TOPIC,
         };
         let has_argument = self.name.ends_with('.');
         is_its_resource && if has_argument { key.starts_with(self.name) } else { key == self.name }
@@ -199,12 +204,13 @@ impl Question {
                 check_own_id(me, &config_entity(access, Operation::ClusterAction, RESOURCE_BROKER, name)?)
             }
             Scope::BrokerForAnyone => broker_entity(name).map_or(Ok(()), |named| check_own_id(me, &named)),
-            Scope::Cluster => Ok(access.cluster(describe)?),
+            Scope::ClusterForAnyone => Ok(()),
             Scope::History => {
                 Ok(access.cluster(Operation::Describe).and_then(|()| access.cluster(describe))?)
             }
             Scope::Group => Ok(access.group(Operation::Describe, name)?),
             Scope::Topic => config_entity(access, describe, RESOURCE_TOPIC, name).map(drop),
+            Scope::TopicForWriter => config_entity(access, Operation::Write, RESOURCE_TOPIC, name).map(drop),
             Scope::TopicAndCluster => {
                 config_entity(access, describe, RESOURCE_TOPIC, name)?;
                 Ok(access.cluster(describe)?)
@@ -251,6 +257,25 @@ async fn clients(asked: Asked, filter: ClientFilter) -> Result<ClientList, ApiEr
     .await
 }
 
+/// Describes the limits. A user who may neither read the cluster's settings nor set limits gets only those
+/// of its own topics.
+async fn limits(Asked { broker, access, .. }: Asked) -> Result<Vec<LimitReport>, ApiError> {
+    on_storage_thread(broker, move |broker| {
+        let sees_all = access
+            .quietly(|it| it.whole_cluster(Operation::DescribeConfigs) || it.whole_cluster(Operation::Alter));
+        broker.admin.limit_reports(|name| sees_all || access.sees_topic(name))
+    })
+    .await
+}
+
+fn writer_settings(asked: &Asked) -> Result<BTreeMap<String, String>, ApiError> {
+    let cx = &asked.broker.cx;
+    let own = entries(&asked.image, &ConfigEntity::Topic(asked.topic()?.name.clone()));
+    let rows =
+        cx.config.describe_topic(own, &cx.dynamic(&asked.image), |key| WRITER_SETTING_KEYS.contains(&key));
+    Ok(rows.into_iter().filter_map(|row| Some((row.name.to_owned(), row.value?))).collect())
+}
+
 fn rebalances(asked: &Asked) -> Result<Vec<Rebalance>, ApiError> {
     let groups = &asked.broker.coordinators.group;
     let of_group = |shard: &GroupShard| shard.rebalances_of(&asked.resource).map(|it| it.last.clone());
@@ -276,7 +301,8 @@ async fn explain(asked: Asked, index: usize) -> Result<PartitionReport, ApiError
     let state = topic.partitions.get(index).ok_or(ErrorCode::UnknownTopicOrPartition)?;
     let mut trail = Vec::new();
     if asked.access.sees_users() {
-        let (name, partition) = (topic.name.clone(), i32::try_from(index).ok());
+        let name = topic.name.clone();
+        let partition = i32::try_from(index).ok();
         let is_about = move |entry: &_| history::is_about(entry, name.as_str(), partition);
         // The rest of the report is also useful while etcd is unavailable.
         trail.extend(

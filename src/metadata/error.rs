@@ -65,8 +65,8 @@ pub enum MetadataError {
     /// The topics of a prefix would have more partitions than its limit allows.
     #[error(
         "the topics of prefix {prefix} have {present} partitions, and {added} more would break their limit \
-         partitions={most}: add at most {}, delete topics, or ask for a higher limit",
-        most.saturating_sub(*present)
+         partitions={most}: {}delete topics, or ask for a higher limit",
+        if present < most { format!("add at most {}, ", most - present) } else { String::new() }
     )]
     OverLimit { prefix: ketcd_base::types::TopicName, most: usize, present: usize, added: usize },
     /// A broker named in an assignment is not registered.

@@ -47,9 +47,19 @@ impl ClusterImage {
 
     /// Fails with [`MetadataError::OverLimit`] if `added` more partitions of `topic` would exceed a limit.
     pub fn check_partition_limits(&self, topic: &str, added: usize) -> Result<(), MetadataError> {
+        self.check_partitions_by_prefix(topic, |_| added)
+    }
+
+    /// Works like [`Self::check_partition_limits`], but `added` counts the new partitions of each prefix.
+    pub fn check_partitions_by_prefix(
+        &self,
+        topic: &str,
+        added: impl Fn(&TopicName) -> usize,
+    ) -> Result<(), MetadataError> {
         for (prefix, limits) in self.limits_of(topic) {
             let Some(most) = limits.partitions else { continue };
             let present = self.partitions_under(prefix);
+            let added = added(prefix);
             if present + added > most {
                 return Err(MetadataError::OverLimit { prefix: prefix.clone(), most, present, added });
             }

@@ -1,11 +1,13 @@
 //! Reads the records of a topic: one long-polling Fetch to each leader at a time.
 
 use std::collections::BTreeMap;
+use std::ops::RangeBounds as _;
 use std::time::Duration;
 
 use bytes::Bytes;
 use ketcd_operations::client::by_leader;
 use ketcd_operations::client::offsets::Isolation;
+use ketcd_operations::client::range::{ALL_TIMES, Times};
 use ketcd_operations::client::records::{fetch_request, records, timestamp, timestamp_type, version_max};
 use ketcd_operations::client::start::Position;
 use ketcd_operations::prelude::*;
@@ -60,6 +62,8 @@ pub struct TopicReader<S> {
     pub next: BTreeMap<i32, i64>,
     /// Where to end, by partition.
     pub ends: Option<BTreeMap<i32, i64>>,
+    /// The records of other times are left out.
+    times: Times,
     /// As last fetched, by partition. With `read_committed` they are the last stable offsets.
     pub high_watermarks: BTreeMap<i32, i64>,
     pub sink: S,
@@ -81,11 +85,17 @@ impl<S: Sink> TopicReader<S> {
             topic,
             next,
             ends,
+            times: ALL_TIMES,
             high_watermarks: BTreeMap::new(),
             sink,
             needs_aborted: false,
             unreadable_since: BTreeMap::new(),
         }
+    }
+
+    /// Leaves out the records of other times.
+    pub fn within(self, times: Times) -> Self {
+        Self { times, ..self }
     }
 
     /// Also reads this partition from now on.
@@ -290,14 +300,15 @@ impl<S: Sink> TopicReader<S> {
             if offset >= end || self.sink.is_full() {
                 return Ok(Some(offset));
             }
-            if self.sink.skips(partition, offset, record.raw.len()) {
+            let timestamp = timestamp(header, &record);
+            if !self.times.contains(&timestamp) || self.sink.skips(partition, offset, record.raw.len()) {
                 continue;
             }
             let shown = RecordView {
                 topic: &self.name,
                 partition,
                 offset,
-                timestamp: Some(timestamp(header, &record)).filter(|ms| *ms >= 0),
+                timestamp: Some(timestamp).filter(|ms| *ms >= 0),
                 timestamp_type: timestamp_type(header),
                 key: record.key.map(Text),
                 value: record.value.map(Text),

@@ -108,7 +108,6 @@ metrics! {
     /// Reassignments that this broker completed as controller
     COMPLETED_REASSIGNMENTS = counter ketcd_controller_completed_reassignments;
     /// Records that members of share groups have accepted
-    /// (kafka.server:type=ShareGroupMetrics,name=RecordAcknowledgementsPerSec)
     SHARE_RECORDS_ACCEPTED = counter ketcd_share_records_accepted;
     /// Records that members of share groups have released for another delivery
     SHARE_RECORDS_RELEASED = counter ketcd_share_records_released;
@@ -149,6 +148,16 @@ pub fn removed(reason: RemovalLabel) {
 
 pub(super) fn write(scrape: &mut Scrape<'_>) {
     write_without_labels(scrape);
+    let acknowledged = [
+        ("Accept", &SHARE_RECORDS_ACCEPTED),
+        ("Release", &SHARE_RECORDS_RELEASED),
+        ("Reject", &SHARE_RECORDS_REJECTED),
+    ];
+    let acknowledged = acknowledged.map(|(kind, metric)| ([("ackType", kind)], metric.get()));
+    report! { scrape =>
+        /// Records that members of share groups have acknowledged, by the type of the acknowledgement
+        counter kafka_server_sharegroupmetrics_recordacknowledgements each acknowledged;
+    }
     let closed =
         CloseLabel::ALL.iter().zip(&CLOSED).map(|(why, count)| ([("reason", why.name())], count.get()));
     let elections =

@@ -50,7 +50,8 @@ impl Drop for Connected {
 
 impl State {
     fn identity(&self, user: Option<&str>, client_id: &str, host: IpAddr) -> ClientIdentity {
-        let (user, client_id) = (user.map(str::to_owned), cut(client_id).to_owned());
+        let user = user.map(str::to_owned);
+        let client_id = cut(client_id).to_owned();
         ClientIdentity { user, client_id, host, software: self.software.clone() }
     }
 

@@ -29,7 +29,8 @@ impl BrokerContext {
         who: &str,
     ) -> Result<i64, ApiError> {
         let what = Arc::new(Mutex::new(None));
-        let (changed, described) = (entity.clone(), Arc::clone(&what));
+        let changed = entity.clone();
+        let described = Arc::clone(&what);
         let change = move |before: &Entries| {
             let after = change(before)?;
             *described.lock() = description(&changed, before, &after);

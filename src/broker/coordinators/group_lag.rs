@@ -118,7 +118,8 @@ impl Coordinators {
         let now = self.cx.clock.moment();
         let waited = |committed: &Committed| {
             let (range, ends) = ranges.get(&(committed.topic.clone(), committed.partition))?;
-            let since = ends.since(committed.offset.max(range.start)).filter(|_| committed.lag() > Some(0));
+            let is_behind = committed.lag() > Some(0);
+            let since = if is_behind { ends.since(committed.offset.max(range.start)) } else { None };
             Some(since.map_or(Duration::ZERO, |since| now - since))
         };
 

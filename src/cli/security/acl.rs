@@ -53,7 +53,7 @@ impl ResourceArgs {
 }
 
 /// The name of a user; `User:NAME`, as Kafka's tools write it, is the same.
-fn user(text: &str) -> Result<String, !> {
+pub fn user(text: &str) -> Result<String, !> {
     Ok(text.strip_prefix("User:").unwrap_or(text).to_owned())
 }
 

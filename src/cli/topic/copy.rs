@@ -10,6 +10,7 @@ use clap::builder::NonEmptyStringValueParser;
 use futures_util::FutureExt as _;
 use ketcd_base::types::Clock;
 use ketcd_operations::client::offsets::Isolation;
+use ketcd_operations::client::range::{RangeEnds, RecordRange};
 use ketcd_operations::client::records::Acks;
 use ketcd_operations::client::start::{Position, Start};
 use ketcd_operations::group::committed::{commit, committed};
@@ -53,6 +54,10 @@ pub struct CopyArgs {
     /// Stop before this position, or at the end that the source has when the command starts
     #[arg(long, value_name = "WHERE", default_value = "end", allow_hyphen_values = true)]
     until: Start,
+    /// Take a time as the offset of the first record that is not older, as --group does. This is faster, but
+    /// misses records whose timestamps are out of order
+    #[arg(long)]
+    in_order: bool,
     /// Only this partition of the source (repeatable)
     #[arg(short = 'p', long, value_name = "N", value_delimiter = ',')]
     partition: Vec<i32>,
@@ -88,18 +93,23 @@ struct Copied<'a> {
 
 /// Runs the command.
 pub async fn run(args: CopyArgs) -> Outcome {
+    let range = RecordRange::new(args.from, args.until, args.in_order || args.group.is_some())?;
     let mut source = connect(&args.common.connect).await?;
     source.isolation = Isolation::ReadCommitted;
     let (topic, next, ends) =
-        retry_with_failover(source.timeout, async || args.range(&mut source).await).await?;
+        retry_with_failover(source.timeout, async || args.offsets(&range, &mut source).await).await?;
 
     let settings = args.settings();
     let mut target = args.connect_to_target().await?;
     args.check_target(&source, &mut target).await?;
     let producer = Producer::open(target, &settings).await?;
-    let mut copy = TopicCopy::new(topic, next, ends, producer);
+    ends.notes.iter().for_each(|note| message!("note: {note}"));
+    let mut copy = TopicCopy::new(topic, next, ends.offsets, range.times(), producer);
     args.copy_and_commit(&mut copy, &mut source).await.map_err(|error| {
         let written = format!("written: {}", records(&copy.written()));
+        // The usual help for a record without a key names options of `topic produce`.
+        let remedies = if error.is(ErrorCode::InvalidRecord) { Vec::new() } else { error.remedies.clone() };
+        let error = Error { remedies, ..error };
         if error.remedies.contains(&written) { error } else { error.help(written) }
     })?;
 
@@ -153,20 +163,20 @@ impl CopyArgs {
     }
 
     /// Returns the source topic, and the offsets at which the copy of each partition begins and ends.
-    async fn range(
+    async fn offsets(
         &self,
+        range: &RecordRange,
         source: &mut Cluster,
-    ) -> Outcome<(MetadataResponseTopic, PartitionOffsets, PartitionOffsets)> {
+    ) -> Outcome<(MetadataResponseTopic, PartitionOffsets, RangeEnds)> {
         let topic = source.topic(&self.source).await?;
-        let until = self.until.resolve(source, &topic, &self.partition).await?;
-        let from = self.from.resolve(source, &topic, &self.partition).await?;
+        let ends = range.ends(source, &topic, &self.partition).await?;
+        let from = range.from.resolve(source, &topic, &self.partition).await?;
         let mut of_group = self.offsets_of_group(source).await?;
 
         let next = from.iter().map(|(index, from)| {
             self.first_offset(*index, from, of_group.remove(index)).map(|offset| (*index, offset))
         });
-        let ends = until.iter().map(|(index, until)| (*index, until.offset.min(until.end)));
-        Ok((topic, next.collect::<Outcome<_>>()?, ends.collect()))
+        Ok((topic, next.collect::<Outcome<_>>()?, ends))
     }
 
     /// Returns the offset at which the copy of a partition begins. It must lie in the log, because the group

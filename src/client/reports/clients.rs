@@ -68,7 +68,8 @@ pub struct ClientFigures {
 impl ClientReport {
     /// Adds what the same client does on another broker.
     pub fn add(&mut self, mut other: Self) {
-        let (sum, added) = (&mut self.figures, other.figures);
+        let sum = &mut self.figures;
+        let added = other.figures;
         sum.connections += added.connections;
         sum.requests_per_second += added.requests_per_second;
         sum.bytes_in_per_second += added.bytes_in_per_second;

@@ -11,12 +11,12 @@
 //! - the cluster: the nodes of all brokers, the offline brokers that may get replicas, deleted topics, its
 //!   history, its limits, and the plans of a rebalance or a drain;
 //! - a group: its last rebalances;
-//! - a topic: the state of its tiered partitions, whether it is a mirror, and why a partition has its leader.
+//! - a topic: the state of its tiered partitions, whether it is a mirror, the settings that a writer needs,
+//!   and why a partition has its leader.
 //!
-//! [`TIERS`], [`MIRROR`], [`PROMOTED`] and [`WHY`] are entries of a topic, [`REBALANCES`] is an entry of a
-//! group, [`HISTORY`] and [`LIMITS`] are entries of all brokers, and the other reports are entries of one
-//! broker. [`DAMAGED`] is an entry of both a topic and a
-//! broker. Only [`PROBLEMS`] is returned without being requested by name.
+//! A report about a topic or a group is an entry of that resource. [`HISTORY`] and [`LIMITS`] are entries of
+//! all brokers, and the other reports are entries of one broker. [`DAMAGED`] is an entry of both a topic and
+//! a broker. Only [`PROBLEMS`] is returned without being requested by name.
 //!
 //! The commands and the web UI read reports. Brokers read them from each other too, for example to elect
 //! leaders after a restore of etcd.
@@ -66,7 +66,7 @@ pub const OFFLINE_BROKERS: Report<Vec<i32>> = Report::new("ketcd.offline.brokers
 pub const CLIENTS: Report<ClientList, ClientFilter> = Report::new("ketcd.clients.");
 /// The changes of the cluster that the argument selects.
 pub const HISTORY: Report<History, HistoryFilter> = Report::new("ketcd.history.");
-/// The limits of all prefixes, each with its use on this broker.
+/// The limits of the prefixes that the user may see, each with its use on this broker.
 pub const LIMITS: Report<Vec<LimitReport>> = Report::new("ketcd.limits");
 /// Its stray logs.
 pub const STRAYS: Report<Vec<StrayLog>> = Report::new("ketcd.strays");
@@ -97,6 +97,11 @@ pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
 pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
 /// Whether a topic was a mirror, and has been promoted.
 pub const PROMOTED: Report<bool> = Report::new("ketcd.mirror.promoted");
+/// The values of a topic's [`WRITER_SETTING_KEYS`], for a user who may write to it.
+pub const WRITER_SETTINGS: Report<BTreeMap<String, String>> = Report::new("ketcd.writer.settings");
+/// The settings that decide whether a topic accepts a record, and whether it deletes the record at once.
+pub const WRITER_SETTING_KEYS: [&str; 4] =
+    ["cleanup.policy", "max.message.bytes", "message.timestamp.type", "retention.ms"];
 /// Why a partition of a topic has its leader. The argument is its index.
 pub const WHY: Report<PartitionReport, usize> = Report::new("ketcd.why.");
 /// The last rebalances of a group, the oldest first. Only its coordinator knows them.

@@ -15,7 +15,7 @@ use ketcd_replication::{Acks, Appended, Partition};
 use ketcd_security::authorizer::Operation;
 use tokio::time::Instant;
 
-use super::response::{error_response, over_limit_response, partition_error_response};
+use super::response::{error_response, partition_error_response};
 use super::{AppendOutcome, Appender, count_produced};
 
 impl Appender<'_> {
@@ -37,8 +37,10 @@ impl Appender<'_> {
         };
 
         // The mirror sends the batches again later. Without batches, it still moves the log's start.
-        if let Some(full) = self.full_prefix_of(topic).filter(|_| !records.is_empty()) {
-            return MaybeFuture::Ready(Err(over_limit_response(&full)));
+        if !records.is_empty()
+            && let Some(refusal) = self.over_limit(topic, index)
+        {
+            return MaybeFuture::Ready(Err(error_response(&refusal)));
         }
 
         let acks = self.acks.for_partition(&self.context.broker.cx, &partition);

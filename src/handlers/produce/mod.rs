@@ -21,7 +21,6 @@ use ketcd_base::types::{Clock, MaybeFuture, Offset, TopicId};
 use ketcd_broker::auth::permissions::Permissions;
 use ketcd_broker::clients::TopicUse;
 use ketcd_broker::context::partitions::Topic;
-use ketcd_broker::context::prefix_sizes::PrefixSize;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::transactions::append::{TransactionalAppendError, TransactionalProducer};
 use ketcd_coordinator::transaction::state::TransactionalId;
@@ -35,7 +34,7 @@ use smallvec::SmallVec;
 use uuid::Uuid;
 
 use self::acks::RequestedAcks;
-use self::response::{error_response, finish_request, over_limit_response, partition_error_response};
+use self::response::{error_response, finish_request, partition_error_response};
 use super::dispatch::endpoint::{RawApi, RequestContext, Versions, malformed};
 use super::dispatch::refused_batches::{Destination, RefusedBatches, SequencedBatch};
 use super::dispatch::reply::{CloseReason, Concurrency, Reply};
@@ -205,8 +204,8 @@ impl Appender<'_> {
                     if let Some(source) = partition.copied_from {
                         let records = batch.map(|batch| batch.bytes).unwrap_or_default();
                         self.copy_to_partition(topic, index, records, *source, options)
-                    } else if let Some(full) = self.full_prefix_of(topic) {
-                        self.append_over_limit(topic, index, batch, options, full)
+                    } else if let Some(refusal) = self.over_limit(topic, index) {
+                        self.append_over_limit(topic, index, batch, options, refusal)
                     } else {
                         self.append_to_partition(topic, index, batch, options)
                     }
@@ -277,11 +276,11 @@ impl Appender<'_> {
         }
     }
 
-    /// Returns a prefix of `topic` that is over its limit of bytes on this broker.
+    /// Returns the refusal for a partition whose prefix is over its limit of bytes on one of its brokers.
     #[inline]
-    fn full_prefix_of(&self, topic: &Topic) -> Option<PrefixSize> {
-        let sizes = &self.context.broker.cx.prefix_sizes;
-        if sizes.has_full() { sizes.full_prefix_of(&topic.name) } else { None }
+    fn over_limit(&self, topic: &Topic, index: i32) -> Option<ApiError> {
+        let cx = &self.context.broker.cx;
+        if cx.prefix_sizes.has_full() { cx.refusal_by_size(topic, index) } else { None }
     }
 
     /// Only the log knows whether the batch is the retry of a stored one, which must succeed.
@@ -292,14 +291,14 @@ impl Appender<'_> {
         index: i32,
         batch: Option<ProducedBatch>,
         options: AppendOptions,
-        full: PrefixSize,
+        over_limit: ApiError,
     ) -> MaybeFuture<AppendOutcome> {
         let outcome =
             self.append_to_partition(topic, index, batch, AppendOptions { is_over_limit: true, ..options });
         let is_mirror = topic.config().is_mirror;
         outcome.map(move |outcome| match outcome {
             Err(refusal) if refusal.error == ErrorCode::PolicyViolation && !is_mirror => {
-                Err(over_limit_response(&full))
+                Err(error_response(&over_limit))
             }
             outcome => outcome,
         })

@@ -5,7 +5,6 @@ use std::time::Duration;
 use ketcd_base::debug;
 use ketcd_base::telemetry::metrics;
 use ketcd_base::types::{BrokerId, Moment};
-use ketcd_broker::context::prefix_sizes::PrefixSize;
 use ketcd_broker::errors::{self, ApiError};
 use ketcd_log::{AppendError, AppendInfo, RefusedRecord};
 use ketcd_protocol::error::ErrorCode;
@@ -121,10 +120,6 @@ pub(super) fn error_response(error: &ApiError) -> Box<PartitionResponse> {
         error_message: error.text(),
         ..PartitionResponse::default()
     })
-}
-
-pub(super) fn over_limit_response(full: &PrefixSize) -> Box<PartitionResponse> {
-    error_response(&ApiError::new(ErrorCode::PolicyViolation, full.refusal()))
 }
 
 /// Builds the response for a partition that failed, with what the client should know: the leader that it

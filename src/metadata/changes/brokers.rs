@@ -1,8 +1,9 @@
 //! Changes of registrations, and of the data that outlives them.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
-use ketcd_base::types::{BrokerEpoch, BrokerId};
+use ketcd_base::types::{BrokerEpoch, BrokerId, TopicName};
 
 use super::{CurrentState, Decision};
 use crate::error::MetadataError;
@@ -41,6 +42,11 @@ impl Metadata {
             value.cordoned_directories = directories.cordoned;
         })
         .await
+    }
+
+    /// Writes to this broker's registration which prefixes are over their limit of bytes here.
+    pub async fn set_full_prefixes(&self, prefixes: BTreeSet<TopicName>) -> Result<i64, MetadataError> {
+        self.change_registration(|value| value.full_prefixes = prefixes).await
     }
 
     /// Replaces the endpoints for clients and other brokers in this broker's registration. Later

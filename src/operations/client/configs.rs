@@ -1,7 +1,9 @@
 //! Finds the broker to ask about a configuration.
 
+use std::collections::BTreeMap;
+
 use ketcd_client::BrokerConn;
-use ketcd_client::reports::{Argument, Report};
+use ketcd_client::reports::{Argument, Report, WRITER_SETTING_KEYS, WRITER_SETTINGS};
 use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_client::requests::replicas::MIN_IN_SYNC;
 use ketcd_config::ConfigSource;
@@ -31,6 +33,18 @@ impl Cluster {
             value.source = static_source(peer, resource).await.unwrap_or(value.source);
         }
         Ok(values)
+    }
+
+    /// Returns the values of a topic's [`WRITER_SETTING_KEYS`]. ketcd tells them to every writer, but Apache
+    /// Kafka only to a user with DescribeConfigs. For other users, the result is empty.
+    pub async fn writer_settings(&mut self, topic: &str) -> Outcome<BTreeMap<String, String>> {
+        let topic = Resource::Topic(topic.to_owned());
+        if let Some(settings) = unless_refused(self.first.report(&topic, &WRITER_SETTINGS, &()).await)? {
+            return Ok(settings);
+        }
+        let described = configs::describe_one(&mut self.first, &topic, Some(&WRITER_SETTING_KEYS)).await;
+        let values = unless_refused(described)?.into_iter().flatten();
+        Ok(values.filter_map(|it| Some((it.key, it.value?))).collect())
     }
 
     /// Gives keys other values in one request; `None` removes a value.
@@ -97,6 +111,14 @@ impl Cluster {
             }
         }
         last
+    }
+}
+
+/// Turns a broker's refusal into `None`. An error that may pass says nothing about the question, and stays.
+fn unless_refused<T>(outcome: Result<T, impl Into<Error>>) -> Outcome<Option<T>> {
+    match outcome.map_err(Into::into) {
+        Err(error) if !matches!(error.kind, ErrorKind::Temporary | ErrorKind::Unreachable) => Ok(None),
+        outcome => outcome.map(Some),
     }
 }
 

@@ -8,6 +8,7 @@ pub mod configs;
 pub mod coordinators;
 pub mod incomplete;
 pub mod offsets;
+pub mod range;
 pub mod records;
 pub mod start;
 

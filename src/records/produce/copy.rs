@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use futures_util::future::LocalBoxFuture;
+use ketcd_operations::client::range::Times;
 use ketcd_operations::prelude::*;
 
 use super::input::Line;
@@ -62,18 +63,20 @@ impl Sink for Target<'_> {
 }
 
 impl<'a> TopicCopy<'a> {
-    /// Prepares a copy of the offsets from `next` to `ends` in the partitions of `source`. A record keeps its
-    /// partition if both topics have equally many.
+    /// Prepares a copy of the records of `times` that lie between `next` and `ends` in the partitions of
+    /// `source`. A record keeps its partition if both topics have equally many.
     pub fn new(
         source: MetadataResponseTopic,
         next: BTreeMap<i32, i64>,
         ends: BTreeMap<i32, i64>,
+        times: Times,
         mut producer: Producer<'a>,
     ) -> Self {
         producer.keeps_partitions =
             usize::try_from(producer.sender.partition_count()) == Ok(source.partitions.len());
         let target = Target { producer, refusal: None, failure: None };
-        Self { acknowledged: next.clone(), reader: TopicReader::new(source, next, Some(ends), target) }
+        let reader = TopicReader::new(source, next.clone(), Some(ends), target).within(times);
+        Self { reader, acknowledged: next }
     }
 
     pub fn is_done(&self) -> bool {

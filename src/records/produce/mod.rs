@@ -16,7 +16,6 @@ use std::io::Read;
 
 use futures_util::future::LocalBoxFuture;
 use ketcd_base::types::Clock;
-use ketcd_client::requests::configs::Resource;
 use ketcd_operations::client::records::Acks;
 use ketcd_operations::prelude::*;
 use ketcd_protocol::records::compression::Codec;
@@ -98,12 +97,10 @@ impl<'a> Producer<'a> {
             }
         }
 
-        // Without permission to read the configuration, a batch above the topic's limit is refused.
-        let configs = sender.cluster.describe_configs(&Resource::Topic(settings.topic.clone())).await;
-        let configs = configs.unwrap_or_default();
+        let configs = sender.cluster.writer_settings(&settings.topic).await?;
         let retention = if settings.new_timestamps { Retention::Unlimited } else { Retention::of(&configs) };
-        let limit = configs.into_iter().find(|config| config.key == "max.message.bytes");
-        let limit = limit.and_then(|config| config.value?.parse().ok()).unwrap_or(usize::MAX);
+        // If the topic's limit is unknown, a batch above it is refused.
+        let limit = configs.get("max.message.bytes").and_then(|it| it.parse().ok()).unwrap_or(usize::MAX);
 
         Ok(Self {
             partitioner: Partitioner::new(sender.partition_count(), available),

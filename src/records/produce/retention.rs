@@ -1,7 +1,8 @@
 //! Finds the records that a topic's retention would delete as soon as they are written.
 
+use std::collections::BTreeMap;
+
 use ketcd_base::types::Millis;
-use ketcd_client::requests::configs::ConfigValue;
 use ketcd_operations::prelude::*;
 use ketcd_operations::topic::deleted::time;
 
@@ -14,13 +15,13 @@ pub(super) enum Retention {
     /// The topic deletes no record by its timestamp, or replaces that timestamp.
     Unlimited,
     LimitedMs(Millis),
-    /// The topic's settings could not be read.
+    /// The topic is in Apache Kafka, and the user may not read its settings.
     Unknown,
 }
 
 impl Retention {
-    pub fn of(settings: &[ConfigValue]) -> Self {
-        let value = |key: &str| settings.iter().find(|it| it.key == key)?.value.as_deref();
+    pub fn of(settings: &BTreeMap<String, String>) -> Self {
+        let value = |key: &str| settings.get(key).map(String::as_str);
         let (Some(policy), Some(Ok(ms))) = (value("cleanup.policy"), value("retention.ms").map(str::parse))
         else {
             return Self::Unknown;
@@ -65,14 +66,7 @@ mod tests {
     fn of(policy: &str, ms: &str, timestamps: &str) -> Retention {
         let settings =
             [("cleanup.policy", policy), ("retention.ms", ms), ("message.timestamp.type", timestamps)];
-        let settings = settings.map(|(key, value)| ConfigValue {
-            key: key.to_owned(),
-            value: Some(value.to_owned()),
-            source: ketcd_config::ConfigSource::Default,
-            read_only: false,
-            is_hidden: false,
-        });
-        Retention::of(&settings)
+        Retention::of(&settings.map(|(key, value)| (key.to_owned(), value.to_owned())).into())
     }
 
     #[test]
@@ -87,6 +81,6 @@ mod tests {
         ] {
             assert_eq!(keeps, Retention::Unlimited);
         }
-        assert!(Retention::of(&[]).is_in_doubt(0, 2 * UNDOUBTED_AGE_MS));
+        assert!(Retention::of(&BTreeMap::new()).is_in_doubt(0, 2 * UNDOUBTED_AGE_MS));
     }
 }

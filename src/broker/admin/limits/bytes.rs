@@ -1,11 +1,16 @@
 //! Measures the prefixes that have a limit of bytes, so that Produce requests need not add up any sizes.
+//!
+//! A follower takes whatever its leader has accepted. So a broker names its full prefixes in its
+//! registration, and the leaders refuse writes to the partitions that it follows.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::types::TopicName;
-use ketcd_base::{info, warn};
+use ketcd_base::{debug, info, warn};
 use ketcd_config::limits::Limits;
+use ketcd_metadata::image::ClusterImage;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::BrokerContext;
@@ -15,21 +20,22 @@ use crate::context::prefix_sizes::PrefixSize;
 /// The time between two measurements. A prefix can exceed its limit by what its producers write meanwhile.
 const INTERVAL: Duration = Duration::from_millis(500);
 
-/// Keeps [`BrokerContext::prefix_sizes`] current, until `stop`. Without such limits, it only waits for
-/// images.
+/// Keeps [`BrokerContext::prefix_sizes`] and the registration current, until `stop`. Without such limits, it
+/// only waits for images.
 pub async fn measure_bytes(cx: Arc<BrokerContext>, stop: CancellationToken) {
-    let mut images = ImageUpdates::new(&cx, stop);
+    let mut images = ImageUpdates::new(&cx, stop.clone());
     let mut pause = None;
     while let Some(image) = images.next(pause).await {
         let sizes = image.stored_limits().filter_map(|(prefix, stored)| {
-            Limits::of(stored).bytes.map(|most_bytes| measure(&cx, prefix, most_bytes))
+            Limits::of(stored).bytes.map(|most_bytes| measure(&cx, &image, prefix, most_bytes))
         });
-        let sizes: Vec<_> = sizes.collect();
-        pause = (!sizes.is_empty()).then_some(Duration::ZERO);
-
         let before = cx.prefix_sizes.all();
-        cx.prefix_sizes.replace(sizes);
-        log_changes(&before, &cx.prefix_sizes.all());
+        cx.prefix_sizes.replace(sizes.collect());
+        let sizes = cx.prefix_sizes.all();
+        log_changes(&before, &sizes);
+
+        let is_registered = stop.run_until_cancelled(register(&cx, &image, &sizes)).await == Some(true);
+        pause = (!sizes.is_empty() || !is_registered).then_some(Duration::ZERO);
         if pause.is_some() {
             images.rest(INTERVAL).await;
         }
@@ -37,20 +43,35 @@ pub async fn measure_bytes(cx: Arc<BrokerContext>, stop: CancellationToken) {
 }
 
 /// Adds up the logs under `prefix`. If the prefix is full, its logs give back the space of deleted records.
-fn measure(cx: &BrokerContext, prefix: &TopicName, most_bytes: u64) -> PrefixSize {
-    let bytes = cx.partitions.size_bytes_under(prefix);
-    let size = PrefixSize { prefix: prefix.clone(), bytes, most_bytes };
+fn measure(cx: &BrokerContext, image: &ClusterImage, prefix: &TopicName, most_bytes: u64) -> PrefixSize {
+    let others = image.brokers.values().filter(|live| live.id != cx.id());
+    let size = PrefixSize {
+        prefix: prefix.clone(),
+        bytes: cx.partitions.size_bytes_under(prefix),
+        most_bytes,
+        other_full_brokers: others.filter(|it| it.full_prefixes.contains(prefix)).map(|it| it.id).collect(),
+    };
     if size.is_full() {
         cx.partitions.under(prefix).iter().for_each(|partition| partition.log().free_space());
     }
     size
 }
 
+/// Writes the full prefixes to this broker's registration, unless it has them. Returns false after a failure.
+async fn register(cx: &BrokerContext, image: &ClusterImage, sizes: &[PrefixSize]) -> bool {
+    let full: BTreeSet<_> = sizes.iter().filter(|it| it.is_full()).map(|it| it.prefix.clone()).collect();
+    if image.brokers.get(&cx.id()).is_none_or(|own| own.full_prefixes == full) {
+        return true;
+    }
+    let written = cx.metadata.set_full_prefixes(full).await;
+    written.inspect_err(|error| debug!(%error, "cannot tell other brokers which prefixes are full")).is_ok()
+}
+
 fn log_changes(before: &[PrefixSize], after: &[PrefixSize]) {
     let is_full_in = |sizes: &[PrefixSize], prefix: &TopicName| {
         sizes.iter().any(|it| it.is_full() && it.prefix == *prefix)
     };
-    for PrefixSize { prefix, bytes, most_bytes } in after {
+    for PrefixSize { prefix, bytes, most_bytes, .. } in after {
         match (is_full_in(before, prefix), is_full_in(after, prefix)) {
             (false, true) => {
                 warn!(%prefix, bytes, most_bytes, "a prefix is over its limit: writes are refused")

@@ -7,6 +7,7 @@ mod bytes;
 mod rules;
 
 use std::collections::BTreeMap;
+use std::sync::Arc;
 
 use ketcd_base::types::TopicName;
 use ketcd_client::reports::LimitReport;
@@ -57,34 +58,46 @@ impl Admin {
         self.cx.change_settings(ConfigEntity::Limit(prefix), changed, who).await.map(drop)
     }
 
-    /// Describes all limits with their use. This takes too long for a thread that serves requests.
-    pub fn limit_reports(&self) -> Vec<LimitReport> {
+    /// Describes limits with their use. `sees` says whether the reader may see the topic of a name. The
+    /// reader gets a prefix if it may see one of its topics, or a topic that is named like the prefix.
+    ///
+    /// This takes too long for a thread that serves requests.
+    pub fn limit_reports(&self, sees: impl Fn(&str) -> bool) -> Vec<LimitReport> {
         let image = self.cx.image();
-        let dynamic = self.cx.dynamic(&image);
         let report = |(prefix, stored): (&TopicName, &Entries)| {
-            let limits = Limits::of(stored);
-            let with_facts =
-                |topic: &TopicImage| (topic.name.clone(), facts_of(&self.cx.config, &image, &dynamic, topic));
-            let topics: Vec<_> = image.topics_under(prefix).map(|topic| with_facts(topic)).collect();
-            let mut breaches = topics.iter().flat_map(|(name, facts)| {
-                facts.breaches(&limits).into_iter().map(move |breach| format!("topic {name} breaks {breach}"))
-            });
-            LimitReport {
-                prefix: prefix.to_string(),
-                limits: stored.clone(),
-                partitions: image.partitions_under(prefix),
-                bytes: self.cx.partitions.size_bytes_under(prefix),
-                replicas: topics.iter().map(|(_, facts)| facts.replicas).min(),
-                retention_ms: topics
-                    .iter()
-                    .map(|(_, facts)| facts.kept_ms())
-                    .max()
-                    .map(|ms| if ms == FOR_EVER { -1 } else { ms }),
-                breaches: breaches.by_ref().take(BREACHES_LISTED_MAX).collect(),
-                more_breaches: breaches.count(),
-            }
+            let topics: Vec<_> = image.topics_under(prefix).filter(|it| sees(it.name.as_str())).collect();
+            let is_seen = !topics.is_empty() || sees(prefix.as_str());
+            is_seen.then(|| self.limit_report(&image, prefix, stored, &topics))
         };
-        image.stored_limits().map(report).collect()
+        image.stored_limits().filter_map(report).collect()
+    }
+
+    /// Describes the limits of one prefix. Its partitions and bytes are those of all its topics, and the rest
+    /// is about `topics`.
+    fn limit_report(
+        &self,
+        image: &ClusterImage,
+        prefix: &TopicName,
+        stored: &Entries,
+        topics: &[&Arc<TopicImage>],
+    ) -> LimitReport {
+        let limits = Limits::of(stored);
+        let dynamic = self.cx.dynamic(image);
+        let facts: Vec<_> = topics.iter().map(|it| facts_of(&self.cx.config, image, &dynamic, it)).collect();
+        let mut breaches = topics.iter().zip(&facts).flat_map(|(topic, facts)| {
+            facts.breaches(&limits).into_iter().map(|breach| format!("topic {} breaks {breach}", topic.name))
+        });
+        let longest_ms = facts.iter().map(TopicFacts::kept_ms).max();
+        LimitReport {
+            prefix: prefix.to_string(),
+            limits: stored.clone(),
+            partitions: image.partitions_under(prefix),
+            bytes: self.cx.partitions.size_bytes_under(prefix),
+            replicas: facts.iter().map(|facts| facts.replicas).min(),
+            retention_ms: longest_ms.map(|ms| if ms == FOR_EVER { -1 } else { ms }),
+            breaches: breaches.by_ref().take(BREACHES_LISTED_MAX).collect(),
+            more_breaches: breaches.count(),
+        }
     }
 
     /// Lets the creations under a limit of partitions take turns, because etcd would let only one of them
@@ -206,7 +219,8 @@ fn facts(config: &Config, defaults: &Dynamic<'_>, own: &Entries, replicas: usize
         let rows = config.describe_topic(settings, defaults, is_wanted).into_iter();
         rows.map(|row| (row.name, row.value.unwrap_or_default())).collect()
     };
-    let (effective, mut inherited) = (values(own), values(&Entries::new()));
+    let effective = values(own);
+    let mut inherited = values(&Entries::new());
 
     let retention_ms = effective.get(RETENTION).and_then(|ms| ms.parse().ok()).filter(|ms| *ms >= 0);
     let overrides = effective.iter().filter_map(|(key, value)| {

@@ -4,6 +4,7 @@
 mod default_replicas;
 mod mirrors;
 pub(super) mod replica_limit;
+mod validation;
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -22,8 +23,8 @@ use ketcd_metadata::{Metadata, MetadataError, NewTopic, tiers};
 use ketcd_protocol::error::ErrorCode;
 use tokio::time::Instant;
 
-pub use self::replica_limit::CreationMode;
 use self::replica_limit::{NewReplicas, Reservation};
+pub use self::validation::CreationMode;
 use super::Admin;
 use super::adoption::TOPIC_ID_CONFIG;
 use super::assignment::{Hosts, check_assignment};
@@ -102,7 +103,7 @@ impl Admin {
         if let CreationMode::Validate(validated) = mode.into() {
             let topic = self.new_topic(&spec).await?;
             if !is_internal(&spec.name) {
-                self.replica_limit.validate(&NewReplicas::of(&topic.assignment), &validated)?;
+                self.validate_room(&self.cx.image(), &topic.name, &topic.assignment, &validated)?;
             }
             return Ok(NewTopic { id: TopicId::ZERO, ..topic });
         }
@@ -300,11 +301,11 @@ impl Admin {
             image.check_partition_limits(name, assignment.len())?;
             let factor = assignment.iter().map(Vec::len).min().unwrap_or(0);
             Self::check_limits_of_replicas(&image, &topic.name, None, factor)?;
-            let replicas = NewReplicas::of(&assignment);
             if let CreationMode::Validate(validated) = &mode {
-                return self.replica_limit.validate(&replicas, validated);
+                return self.validate_room(&image, &topic.name, &assignment, validated);
             }
 
+            let replicas = NewReplicas::of(&assignment);
             let id = topic.id;
             let before = topic.partitions.len();
             let was_changed_meanwhile =

@@ -18,7 +18,6 @@ use std::time::Duration;
 use ketcd_base::types::{BrokerId, task};
 use ketcd_metadata::MetadataError;
 use ketcd_protocol::error::ErrorCode;
-use parking_lot::Mutex;
 use tokio::runtime::Handle;
 use tokio::sync::watch;
 use tokio::time::Instant;
@@ -31,21 +30,6 @@ use crate::errors::ApiError;
 const WAIT_MIN: Duration = Duration::from_secs(2);
 /// The pause between two attempts to learn the outcome of a creation from etcd.
 const CATCH_UP_PAUSE: Duration = Duration::from_millis(250);
-
-/// Whether a request creates partitions or only validates them. It is made from the request's
-/// `validate_only`, and all topics of the request use clones of one value.
-#[derive(Debug, Clone)]
-pub enum CreationMode {
-    Create,
-    /// The value has the replicas that the request's earlier topics would have added.
-    Validate(Arc<Mutex<NewReplicas>>),
-}
-
-impl From<bool> for CreationMode {
-    fn from(validate_only: bool) -> Self {
-        if validate_only { Self::Validate(Arc::default()) } else { Self::Create }
-    }
-}
 
 /// For each broker, a number of replicas that are not in the image.
 #[derive(Debug, Clone, Default)]
@@ -126,9 +110,8 @@ impl ReplicaLimit {
 
     /// Checks that `added` fits beside the replicas that a request has `validated` before, and adds it to
     /// them. A validation reserves nothing, so it never delays a creation.
-    pub fn validate(&self, added: &NewReplicas, validated: &Mutex<NewReplicas>) -> Result<(), ApiError> {
-        let mut validated = validated.lock();
-        self.check(added, &validated)?;
+    pub fn validate(&self, added: &NewReplicas, validated: &mut NewReplicas) -> Result<(), ApiError> {
+        self.check(added, validated)?;
         validated.add(added);
         Ok(())
     }

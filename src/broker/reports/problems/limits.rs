@@ -17,9 +17,12 @@ pub(super) fn of_prefixes(sizes: &[PrefixSize]) -> Vec<Problem> {
 fn warning(size: &PrefixSize) -> Problem {
     let prefix = &size.prefix;
     let (kind, consequence) = if size.is_full() {
-        (ProblemKind::PrefixFull, "the partitions of these topics that this broker leads refuse writes")
+        (ProblemKind::PrefixFull, "their partitions with a replica on this broker refuse writes")
     } else {
-        (ProblemKind::PrefixNearlyFull, "above the limit, this broker will refuse writes to these topics")
+        (
+            ProblemKind::PrefixNearlyFull,
+            "above the limit, their partitions with a replica on this broker will refuse writes",
+        )
     };
     Message {
         fact: &format!(

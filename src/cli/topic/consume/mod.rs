@@ -6,6 +6,7 @@ mod idle;
 mod leaderless;
 mod member;
 
+use std::collections::BTreeMap;
 use std::io::IsTerminal as _;
 use std::time::Duration;
 
@@ -13,6 +14,7 @@ use clap::builder::ArgPredicate;
 use ketcd_base::types::{Clock, Moment};
 use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::Isolation;
+use ketcd_operations::client::range::{ALL_TIMES, RecordRange};
 use ketcd_operations::client::start::Start;
 use ketcd_records::format::Pattern;
 use ketcd_records::printer::{Decoding, Printer};
@@ -56,6 +58,10 @@ pub struct ConsumeArgs {
     /// start by default
     #[arg(long, value_name = "WHERE", allow_hyphen_values = true)]
     pub until: Option<Start>,
+    /// Take a time as the offset of the first record that is not older, as --group does. This is faster, but
+    /// misses records whose timestamps are out of order
+    #[arg(long, requires = "until")]
+    pub in_order: bool,
     /// The same as --from start
     #[arg(long, conflicts_with = "from")]
     pub from_beginning: bool,
@@ -107,6 +113,7 @@ impl ConsumeArgs {
             topic,
             from: Start::End,
             until: None,
+            in_order: false,
             from_beginning: false,
             group: None,
             partition: Vec::new(),
@@ -157,11 +164,15 @@ pub struct Printed {
 }
 
 pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
+    let from = if args.from_beginning { Start::Start } else { args.from };
+    let is_in_order = args.in_order || args.group.is_some();
+    let range = args.until.map(|until| RecordRange::new(from, until, is_in_order)).transpose()?;
+    let from = range.map_or(from, |range| range.from);
+
     let decoding = args.decode.decoding()?;
     let isolation = args.connect.security.isolation()?;
     let mut cluster = connect(&args.connect).await?;
     cluster.isolation = if args.read_committed { Isolation::ReadCommitted } else { isolation };
-    let from = if args.from_beginning { Start::Start } else { args.from };
     let places = retry_with_failover(cluster.timeout, async || {
         let topic = cluster.topic(&args.topic).await?;
         from.resolve_available(&mut cluster, &topic, &args.partition).await
@@ -176,14 +187,8 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
         message!("warning: partitions are not read while they have no leader: see ketcd cluster health");
     }
 
-    let ends = match args.until {
-        Some(until) => {
-            let until = retry_with_failover(cluster.timeout, async || {
-                let topic = cluster.topic(&args.topic).await?;
-                until.resolve(&mut cluster, &topic, &args.partition).await
-            });
-            Some(until.await?.into_iter().map(|(partition, it)| (partition, it.offset.min(it.end))).collect())
-        }
+    let ends = match range {
+        Some(range) => Some(ends_of(&range, &args.topic, &args.partition, &mut cluster).await?),
         None => args.exit_at_end.then(|| places.iter().map(|(partition, it)| (*partition, it.end)).collect()),
     };
     let next = places.into_iter().map(|(partition, place)| (partition, place.offset)).collect();
@@ -197,7 +202,7 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
         bytes: 0,
     };
     let mut consumer = Consumer {
-        reader: TopicReader::new(topic, next, ends, printer),
+        reader: TopicReader::new(topic, next, ends, printer).within(range.map_or(ALL_TIMES, |it| it.times())),
         // The records themselves show the progress on a terminal.
         meter: Meter::start("consumed", std::io::stderr().is_terminal() && !std::io::stdout().is_terminal()),
         says_that_it_waits: std::io::stderr().is_terminal()
@@ -213,6 +218,22 @@ pub async fn print_records(args: ConsumeArgs) -> Outcome<Printed> {
     };
     let Printer { records, left, .. } = consumer.reader.sink;
     Ok(Printed { records, unread_partition: if left > 0 { leaderless } else { None } })
+}
+
+/// Finds the offset at which `range` ends in each partition.
+async fn ends_of(
+    range: &RecordRange,
+    topic: &str,
+    partitions: &[i32],
+    cluster: &mut Cluster,
+) -> Outcome<BTreeMap<i32, i64>> {
+    let ends = retry_with_failover(cluster.timeout, async || {
+        let topic = cluster.topic(topic).await?;
+        range.ends(cluster, &topic, partitions).await
+    });
+    let ends = ends.await?;
+    ends.notes.iter().for_each(|note| message!("note: {note}"));
+    Ok(ends.offsets)
 }
 
 /// Reads until the end. Returns a partition that has had no leader.

@@ -164,6 +164,9 @@ pub struct BrokerImage {
     /// It recovers logs after an unclean stop, so hand-overs to it wait if they can.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]
     pub recovers_logs: bool,
+    /// The prefixes of topic names that are over their limit of bytes on this broker.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub full_prefixes: BTreeSet<TopicName>,
     /// It follows [`super::Key::stays_when_empty`]. Brokers of 0.7.0 look for deleted keys only while every
     /// registration says so.
     #[serde(default, skip_serializing_if = "std::ops::Not::not")]

@@ -72,6 +72,7 @@ fn values_survive_encoding() {
         stopping: true,
         waits_to_stop: true,
         recovers_logs: true,
+        full_prefixes: [TopicName::new("shop.").unwrap()].into(),
         keeps_empty_keys: false,
         ..BrokerImage::default()
     });

@@ -3,7 +3,7 @@
 use harness::Broker;
 use serde_json::{Value, json};
 
-use super::{assert_refused, json, run};
+use super::{Secured, assert_refused, json, run};
 
 /// Writes these records, and keeps their partitions.
 fn produce(broker: &Broker, topic: &str, records: &[Value]) {
@@ -46,6 +46,35 @@ fn range_is_copied_to_another_cluster_with_its_partitions_keys_headers_and_times
     let range = contents(&source, "a", &["--from", "@2000", "--until", "@6000"]);
     assert_eq!(range, contents(&source, "a", &ALL)[1..5]);
     assert_eq!(contents(&target, "b", &ALL), range);
+}
+
+#[test]
+fn range_of_times_has_the_records_whose_timestamps_are_out_of_order() {
+    let broker = Broker::start_ephemeral(&[]);
+    run(&broker, "topic create a b -p 1 -c retention.ms=-1").ok();
+    let record = |ms: i64| json!({"partition": 0, "timestamp": ms, "value": ms.to_string()});
+    produce(&broker, "a", &[1, 3, 9, 2, 4, 8].map(record));
+    let read = |words: &str| run(&broker, &format!("topic consume {words}")).ok().replace('\n', " ");
+
+    run(&broker, "topic copy a b --from @3 --until @5").ok();
+    assert_eq!(read("b --until end"), "3 4 ");
+    assert_eq!(read("a --from @3 --until @5"), "3 4 ");
+    assert_eq!(read("a --from @3 --until @5 --in-order"), "3 ");
+    assert_refused(&run(&broker, "topic copy a b --from @5 --until @3"), &["--until is before --from"]);
+
+    // A group skips nothing: its next run goes on at the first record that was too new.
+    assert_eq!([read("a --group g --until @5"), read("a --group g --until @10")], ["1 3 ", "9 2 4 8 "]);
+}
+
+#[test]
+fn old_record_is_refused_for_a_user_who_may_only_write() {
+    let secured = Secured::start(&[]);
+    secured.as_admin("topic create logs").ok();
+    secured.as_admin("acl add --user shop --topic logs --operation write").ok();
+    let login = secured.login("SCRAM-SHA-512", "shop", "secret");
+    let old =
+        secured.run_with(&login, "topic produce logs -i json", "{\"timestamp\": 1000, \"value\": \"v\"}\n");
+    assert_refused(&old, &["retention", "--new-timestamps"]);
 }
 
 #[test]

@@ -22,6 +22,7 @@ fn creations_and_changes_that_break_a_limit_are_refused_with_the_value_to_set() 
     assert_violates(&broker, "topic create shop.a", &["retention=1day", "retention.ms=86400000"]);
     assert_violates(&broker, "topic create shop.eu.a -c retention.ms=1h", &["replicas=3"]);
     assert_violates(&broker, "topic create shop.a -p 6 -c retention.ms=1h", &["partitions=5", "at most 5"]);
+    assert_violates(&broker, "topic create shop.a shop.b -p 3 -c retention.ms=1h --dry-run", &["6 more"]);
     run(&broker, "topic create shop.a -p 3 -c retention.ms=1h").ok();
     run(&broker, "topic create shopping -p 9").ok();
 
@@ -84,7 +85,7 @@ fn prefix_over_its_bytes_refuses_writes_until_a_trim_makes_room() {
     produce("shop.a", 90_000).ok();
     health_has("will refuse writes");
     produce("shop.a", 20_000).ok();
-    health_has("leads refuse writes");
+    health_has("broker refuse writes");
     assert_refused(
         &produce("shop.a", 1),
         &["POLICY_VIOLATION", "prefix shop.", "their limit is 97.7 KiB", "ketcd topic trim shop.a"],
@@ -111,6 +112,19 @@ fn limits_need_alter_on_the_cluster_a_feature_level_and_a_prefix_without_interna
     secured.as_admin("limit unset shop. partitions").ok();
     secured.as_admin("cluster features limit.version=0").ok();
     assert_refused(&secured.as_admin("limit set shop. partitions=1"), &["limit.version=1"]);
+}
+
+#[test]
+fn team_sees_the_limits_of_its_own_topics_and_no_other_topic() {
+    let secured = Secured::start(&[]);
+    secured.as_admin("topic create shop.a shipping.a").ok();
+    for prefix in ["sh", "shop.", "shipping."] {
+        secured.as_admin(&format!("limit set {prefix} replicas=2")).ok();
+    }
+    let listed = secured.as_shop("limit list").ok();
+    assert!(listed.contains("sh ") && listed.contains("shop.a") && !listed.contains("shipping"), "{listed}");
+    assert_refused(&secured.as_shop("limit unset shipping."), &["Alter on the cluster"]);
+    assert_refused(&secured.as_admin("limit set shop. retention=7"), &["needs a unit, such as 7d"]);
 }
 
 #[test]

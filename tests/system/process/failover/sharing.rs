@@ -64,3 +64,23 @@ async fn clients_of_all_brokers_are_added_up_and_the_commands_work_with_one_brok
     assert!(run(&first, "limit list").ok().contains("on broker"));
     assert!(run(&first, "history").ok().contains("changed limits of prefix shop."));
 }
+
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn leader_refuses_writes_while_the_prefix_is_over_its_bytes_on_a_follower() {
+    let Some(brokers) = Brokers::start(&[]).await else { return };
+    let first = brokers.bootstrap(1);
+    // Broker 3 follows two partitions, and leads none.
+    brokers.create_topic(1, "shop.a", &[&[1, 3], &[2, 3], &[1, 2]], &[]).await;
+    run(&first, "limit set shop. bytes=100000").ok();
+    let produce = |partition, bytes| {
+        program::run_with(&["topic", "produce", "shop.a", "-p", partition, "-b", &first], &"x".repeat(bytes))
+    };
+    produce("0", 60_000).ok();
+    produce("1", 60_000).ok();
+
+    eventually("a refusal", async || produce("0", 1).stderr.contains("too large on broker 3")).await;
+    produce("2", 1).ok();
+
+    run(&first, "topic trim shop.a --partition 1 --before end --yes").ok();
+    eventually("the follower has room", async || produce("0", 1).code == 0).await;
+}
