@@ -154,7 +154,8 @@ impl Broker {
             let elections = Elections::new(cx.clone(), peers.clone());
             let restore = AfterRestore::new(cx.clone(), peers.clone());
             let tiering = Tiering::new(cx.clone());
-            let admin = Admin::new(cx.clone(), strays.clone(), restore.clone(), tiering.clone());
+            let admin =
+                Admin::new(cx.clone(), peers.clone(), strays.clone(), restore.clone(), tiering.clone());
             let change_states = run_on(broker, |broker| &broker.share_groups, share::state::change);
             let write_markers =
                 run_on(broker, |broker| &broker.transactions, transactions::markers::write_all);

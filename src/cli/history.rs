@@ -17,8 +17,8 @@ Examples:
   ketcd history --user alice --since 7d
   ketcd history --search ACLs -n 500 -o json
 
-The cluster keeps its changes for 90 days, in 16 MiB. If that is full, the user with the most changes loses its \
-oldest ones. Reading them needs the permissions Describe and DescribeConfigs on the cluster.")]
+The cluster keeps its changes for 90 days, in 16 MiB. If that is full, the user with the most changes loses \
+its oldest ones. Reading them needs the permissions Describe and DescribeConfigs on the cluster.")]
 pub struct HistoryArgs {
     /// Only the changes of this topic, and of the ACLs that apply to it
     #[arg(long, value_name = "TOPIC")]
@@ -58,6 +58,9 @@ pub async fn run(args: HistoryArgs) -> Outcome {
         None => "the history is empty".to_owned(),
     };
     common.output.list(&history.entries, table().if_empty(&nothing), cells)?;
+    if history.has_gaps {
+        message!("the history was full, and lacks old changes of some users: ketcd history --search forgot");
+    }
     if history.left_out > 0 {
         message!("{} left out: -n shows more", count(history.left_out, "earlier change"));
     }

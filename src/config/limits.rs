@@ -10,6 +10,8 @@ use ketcd_base::types::{Millis, enumeration, words};
 
 use super::registry::TOPIC_KEYS;
 
+const DAY_MS: u64 = 86_400_000;
+
 enumeration! {
     /// What a limit restricts.
     pub enum Limit {
@@ -56,9 +58,21 @@ impl Limit {
             .ok_or_else(|| format!("{}={text} is not {example}", self.name()))
     }
 
+    /// Whether the stored value `new` allows something that `old` does not.
+    pub fn is_looser(self, old: &str, new: &str) -> bool {
+        let number = |stored: &str| stored.parse::<u64>().ok();
+        match self {
+            Self::Partitions | Self::Retention | Self::Bytes => number(new) > number(old),
+            Self::Replicas => number(new) < number(old),
+            Self::Locked => old.split(',').any(|name| !new.split(',').any(|kept| kept == name)),
+        }
+    }
+
     /// Formats a stored value for people.
     pub fn shown(self, stored: &str) -> String {
         match (self, stored.parse()) {
+            // humantime would count months of 30.44 days.
+            (Self::Retention, Ok(ms)) if ms > DAY_MS && ms % DAY_MS == 0 => format!("{}days", ms / DAY_MS),
             (Self::Retention, Ok(ms)) => humantime::format_duration(Duration::from_millis(ms)).to_string(),
             (Self::Bytes, Ok(bytes)) => words::bytes(bytes),
             _ => stored.to_owned(),

@@ -47,4 +47,7 @@ pub struct AppendOptions {
     pub is_caller_busy: bool,
     /// The topic may not grow. Only the retry of a batch that the log has already succeeds.
     pub is_over_limit: bool,
+    /// Whether a limit has refused an earlier batch of this producer. librdkafka then aborts its transaction,
+    /// but goes on counting. So the batch may skip sequences if it begins the next transaction.
+    pub follows_limit: bool,
 }

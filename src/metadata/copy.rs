@@ -197,6 +197,10 @@ pub async fn write_over(
     let written = to.write_keys(&backup, &guard).await?;
     cluster.value.restored_revision = if purpose == Purpose::Move { 0 } else { written };
     let revision = to.submit(guarded(&guard).put(key, cluster.encode())).await?;
+    if purpose != Purpose::Move && present.cluster.is_some() {
+        // The restore is complete, so a failure here is none of the restore.
+        let _ = to.add_to_trail("restore", "replaced the metadata by a backup", now).await;
+    }
     Ok(Copied { cluster_id, keys: Some(backup.len()), revision })
 }
 

@@ -123,8 +123,20 @@ async fn validate_topics(
             }
         }
     }
+    excuse_by_looser_limits(&mut plan.changes);
     hold_back_dependents(&mut plan.changes, 0);
     Ok(())
+}
+
+/// Takes back the refusals by a limit that an earlier change of the plan loosens. A validation sees only the
+/// old limit. Returns the number of such changes.
+fn excuse_by_looser_limits(changes: &mut [Change]) -> usize {
+    let loosened = changes.iter().filter(|change| change.error.is_none()).filter_map(Change::loosened_prefix);
+    // Each refusal by a limit names its prefix like this.
+    let names: Vec<String> = loosened.map(|prefix| format!("of prefix {prefix} ")).collect();
+    let is_excused = |error: &mut String| names.iter().any(|name| error.contains(name));
+    let of_topics = changes.iter_mut().filter(|change| change.loosened_prefix().is_none());
+    of_topics.filter_map(|change| change.error.take_if(is_excused)).count()
 }
 
 fn refuse(changes: &mut [Change], error: &AdminError) {
@@ -145,8 +157,12 @@ pub async fn validate(peer: &mut BrokerConn, plan: &mut Plan, present: &Current)
             validated => validated?,
         }
     }
+    let excused = excuse_by_looser_limits(&mut plan.changes);
     hold_back_dependents(&mut plan.changes, 0);
 
+    if excused > 0 {
+        plan.notes.push(format!("{excused} of the changes need a looser limit, and were not tried with it"));
+    }
     if untried > 0 {
         plan.notes.push(format!("{untried} of the changes were not tried: this user may not make them"));
     }

@@ -11,6 +11,7 @@ use ketcd_base::types::TopicId;
 use ketcd_base::types::quota::QuotaEntity;
 use ketcd_client::requests::configs::Resource;
 use ketcd_config::compare::RETENTION_KEYS;
+use ketcd_config::limits::Limit;
 use ketcd_config::registry;
 use ketcd_config::value::is_true;
 use ketcd_metadata::tiers;
@@ -119,6 +120,14 @@ impl Change {
     /// The keys of a topic are no objects of their own: they come and go with it.
     pub(super) const fn is_of_topic_config(&self) -> bool {
         matches!(self.step, Step::Config(Resource::Topic(_), _))
+    }
+
+    /// Returns the prefix whose limit this change removes or loosens.
+    pub(super) fn loosened_prefix(&self) -> Option<&str> {
+        let Step::Config(Resource::Limits(prefix), name) = &self.step else { return None };
+        let limit = Limit::parse(name).ok()?;
+        let old = self.old.as_deref()?;
+        self.new.as_deref().is_none_or(|new| limit.is_looser(old, new)).then_some(prefix)
     }
 
     /// The name of the existing topic that it changes.
@@ -255,13 +264,6 @@ impl Plan {
         for (key, new) in &wanted.broker_configs {
             plan.config(Resource::AllBrokers, key, present.broker_configs.get(key), Some(new));
         }
-        // Limits come before the topics, which may need higher ones.
-        for (prefix, limits) in &wanted.limits {
-            for (name, new) in limits {
-                let old = present.limits.get(prefix).and_then(|limits| limits.get(name));
-                plan.config(Resource::Limits(prefix.clone()), name, old, Some(new));
-            }
-        }
         for (name, topic) in &wanted.topics {
             match present.topics.get(name) {
                 Some(existing) => {
@@ -273,6 +275,13 @@ impl Plan {
                 None => plan.create_topic(name, topic),
             }
         }
+        // A limit leaves the existing topics alone, so the files of a cluster may have topics that break it.
+        for (prefix, limits) in &wanted.limits {
+            for (name, new) in limits {
+                let old = present.limits.get(prefix).and_then(|limits| limits.get(name));
+                plan.config(Resource::Limits(prefix.clone()), name, old, Some(new));
+            }
+        }
         for (entity, quotas) in &wanted.quotas {
             plan.quotas(entity, present.quotas.get(entity).unwrap_or(&BTreeMap::new()), quotas);
         }
@@ -282,6 +291,8 @@ impl Plan {
         if let Some((owner, owners)) = pruned_for {
             plan.prune(wanted, present, owner, owners);
         }
+        // The topics may need the room that a looser limit makes.
+        plan.changes.sort_by_key(|change| change.loosened_prefix().is_none());
         hold_back_dependents(&mut plan.changes, 0);
         plan.notes.extend(remarks::kept_by_users(&plan, wanted, present));
         plan.warnings = remarks::without_spare_replicas(wanted, present);

@@ -66,6 +66,8 @@ impl Admin {
                 )));
             }
         }
+        let sizes = strays.iter().map(|(broker, stray)| (stray.partition, *broker, stray.size_bytes));
+        self.check_bytes_of_adopted(name, sizes.collect()).await?;
         if let Some(deleted) = deleted {
             return Ok((id, undelete::adoption(&deleted, id, &strays, unclean)?));
         }

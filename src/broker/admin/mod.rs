@@ -26,12 +26,14 @@ use self::collisions::Collisions;
 use self::topics::replica_limit::ReplicaLimit;
 use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
+use super::peers::Peers;
 use super::strays::StrayLogs;
 use super::tiering::Tiering;
 
 /// Carries out the changes of topics, partitions, configurations and brokers that clients request.
 pub struct Admin {
     cx: Arc<BrokerContext>,
+    peers: Arc<Peers>,
     strays: Arc<StrayLogs>,
     restore: Arc<AfterRestore>,
     tiering: Arc<Tiering>,
@@ -47,6 +49,7 @@ pub struct Admin {
 impl Admin {
     pub fn new(
         cx: Arc<BrokerContext>,
+        peers: Arc<Peers>,
         strays: Arc<StrayLogs>,
         restore: Arc<AfterRestore>,
         tiering: Arc<Tiering>,
@@ -56,6 +59,7 @@ impl Admin {
             replica_limit: ReplicaLimit::new(Arc::clone(&cx)),
             limited_creations: tokio::sync::Mutex::default(),
             cx,
+            peers,
             strays,
             restore,
             tiering,

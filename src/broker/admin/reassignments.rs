@@ -35,8 +35,12 @@ impl Admin {
         timeout: Duration,
         who: &str,
     ) -> Vec<Result<(), ApiError>> {
+        let growth = self.growth_by(requests).await;
         let decide = |image: &ClusterImage, request: &Reassign| {
-            self.decide_reassignment(image, request, allow_factor_change)
+            let change = self.decide_reassignment(image, request, allow_factor_change)?;
+            let (_, state) = find_partition(image, &request.topic, request.partition)?;
+            let added = request.target.iter().flatten().copied().filter(|id| !state.replicas.contains(id));
+            growth.check(image, &request.topic, &added.collect::<Vec<_>>()).map(|()| change)
         };
         self.reassign_by(requests, timeout, who, decide).await
     }

@@ -12,9 +12,9 @@ use ketcd_replication::reassignment;
 use serde::Serialize;
 
 use super::balance::{members, placed};
-use super::space::{self, Space};
+use super::space::Space;
 use crate::admin::leaving::is_leaving;
-use crate::peers::Peers;
+use crate::peers::{Peers, log_dirs};
 
 /// Most bytes of the lists in a [`RebalancePreview`]: strings in Kafka's protocol hold at most 32,767.
 const LISTS_BYTES_MAX: usize = 30_000;
@@ -29,7 +29,7 @@ const ROUNDS_MAX: usize = 100;
 pub async fn of(peers: &Peers, drained: Option<BrokerId>) -> Option<RebalancePreview> {
     let image = peers.cx.image();
     let keys = peers.cx.config.balancing(&peers.cx.dynamic(&image));
-    let described = space::describe(peers, &image).await;
+    let described = log_dirs::describe(peers, &image).await;
 
     let compute = move || {
         let space = Space::new(&image, &described, keys.disk_percent_max);

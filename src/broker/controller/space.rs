@@ -2,28 +2,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use futures_util::future::join_all;
 use ketcd_base::types::BrokerId;
 use ketcd_client::reports::PlannedDisk;
 use ketcd_controller::balance::{BrokerPolicy, Member, PartitionAssignment, Plan};
 use ketcd_log::LogOptions;
 use ketcd_metadata::image::ClusterImage;
-use ketcd_protocol::messages::log_dirs::{DescribeLogDirsRequest, DescribedLogDir};
+use ketcd_protocol::messages::log_dirs::DescribedLogDir;
 use ketcd_replication::election;
 
 use crate::context::partitions::PartitionId;
-use crate::peers::{AtLatestVersion, Peers};
-
-/// The log directories of each registered broker; none if it does not respond.
-pub(super) type Described = Vec<(BrokerId, Vec<DescribedLogDir>)>;
-
-pub(super) async fn describe(peers: &Peers, image: &ClusterImage) -> Described {
-    let request = &AtLatestVersion(DescribeLogDirsRequest { topics: None });
-    let responses = image.brokers.keys().map(|id| async move {
-        (*id, peers.ask_broker(*id, request).await.map(|response| response.results).unwrap_or_default())
-    });
-    join_all(responses).await
-}
+use crate::peers::log_dirs::Described;
 
 #[derive(Clone)]
 pub(super) struct Space<'a> {

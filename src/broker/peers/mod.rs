@@ -1,5 +1,6 @@
 //! Short requests to other brokers over Kafka's protocol.
 
+pub(crate) mod log_dirs;
 mod pool;
 mod reports;
 

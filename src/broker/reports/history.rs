@@ -44,6 +44,7 @@ impl Reports {
         Ok(History {
             entries: trail.entries.iter().map(shown).collect(),
             left_out: trail.left_out,
+            has_gaps: trail.has_gaps,
             begins: trail.begins_ms.map(time),
         })
     }

@@ -105,13 +105,9 @@ pub async fn run(args: CopyArgs) -> Outcome {
     let producer = Producer::open(target, &settings).await?;
     ends.notes.iter().for_each(|note| message!("note: {note}"));
     let mut copy = TopicCopy::new(topic, next, ends.offsets, range.times(), producer);
-    args.copy_and_commit(&mut copy, &mut source).await.map_err(|error| {
-        let written = format!("written: {}", records(&copy.written()));
-        // The usual help for a record without a key names options of `topic produce`.
-        let remedies = if error.is(ErrorCode::InvalidRecord) { Vec::new() } else { error.remedies.clone() };
-        let error = Error { remedies, ..error };
-        if error.remedies.contains(&written) { error } else { error.help(written) }
-    })?;
+    args.copy_and_commit(&mut copy, &mut source)
+        .await
+        .map_err(|error| with_help_for_copy(error, format!("written: {}", records(&copy.written()))))?;
 
     let partitions = copy.written();
     let copied = Copied {
@@ -126,6 +122,22 @@ pub async fn run(args: CopyArgs) -> Outcome {
         message!("copied {} from {} to {}{placed}", records(&copied.partitions), args.source, args.target);
         Screen::default()
     })
+}
+
+/// Replaces the help that is meant for producers, and adds the line that says what was `written`.
+fn with_help_for_copy(mut error: Error, written: String) -> Error {
+    error.remedies.retain(|remedy| *remedy != written);
+    match error.code {
+        Some(ErrorCode::InvalidRecord) => error.remedies.clear(),
+        Some(ErrorCode::InvalidTimestamp) => {
+            error.remedies = vec!["give the records the present time: --new-timestamps".to_owned()];
+        }
+        Some(ErrorCode::MessageTooLarge) => {
+            error.remedies.push("if the source's records are compressed, add -z zstd".to_owned());
+        }
+        _ => {}
+    }
+    error.help(written)
 }
 
 type PartitionOffsets = BTreeMap<i32, i64>;
@@ -170,7 +182,11 @@ impl CopyArgs {
     ) -> Outcome<(MetadataResponseTopic, PartitionOffsets, RangeEnds)> {
         let topic = source.topic(&self.source).await?;
         let ends = range.ends(source, &topic, &self.partition).await?;
-        let from = range.from.resolve(source, &topic, &self.partition).await?;
+        // An open transaction must not move the beginning back, because the group commits it.
+        source.isolation = Isolation::ReadUncommitted;
+        let from = range.from.resolve(source, &topic, &self.partition).await;
+        source.isolation = Isolation::ReadCommitted;
+        let from = from?;
         let mut of_group = self.offsets_of_group(source).await?;
 
         let next = from.iter().map(|(index, from)| {

@@ -29,6 +29,8 @@ pub struct History {
     pub left_out: usize,
     /// The time of the oldest entry that the cluster still has, whether it is selected or not.
     pub begins: Option<String>,
+    /// Whether the history was full, so that some users have lost their oldest entries.
+    pub has_gaps: bool,
 }
 
 /// One change of the cluster.

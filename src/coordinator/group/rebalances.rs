@@ -34,6 +34,15 @@ impl<'a> Reason<'a> {
         Self { what, member: Some(member), client }
     }
 
+    pub const fn member(&self) -> Option<&'a str> {
+        self.member
+    }
+
+    /// The same reason, with another name for its member.
+    pub const fn naming(self, member: &'a str) -> Self {
+        Self { member: Some(member), ..self }
+    }
+
     /// The reason if the subscription of `member` is new, because it joins or has changed it.
     pub const fn of_subscription(member: &'a str, joins: bool) -> Self {
         Self::by(if joins { "a member joins" } else { "a member changes its subscription" }, member, None)

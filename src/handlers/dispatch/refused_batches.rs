@@ -76,6 +76,8 @@ struct Refusals {
     next_sequence: i32,
     /// Whether the client was told to send one of these batches again.
     is_retriable: bool,
+    /// Whether one of them has got POLICY_VIOLATION.
+    has_met_limit: bool,
     /// How many more batches may have been in flight behind one with a retriable error. A client that sends
     /// more, or repeats them, has given that one up, and needs OUT_OF_ORDER_SEQUENCE_NUMBER to begin a new
     /// epoch.
@@ -92,6 +94,7 @@ impl Refusals {
             last_sequence: batch.sequence,
             next_sequence: batch.next_sequence,
             is_retriable: false,
+            has_met_limit: false,
             later_batches: 0,
             first_later_sequence: None,
         }
@@ -115,6 +118,7 @@ impl Refusals {
         self.first_sequence = self.first_sequence.min(batch.sequence);
         self.last_sequence = self.last_sequence.max(batch.sequence);
         self.next_sequence = self.next_sequence.max(batch.next_sequence);
+        self.has_met_limit |= error == ErrorCode::PolicyViolation;
         if error.retriable() {
             self.expect_repetition();
         }
@@ -175,6 +179,11 @@ impl RefusedBatches {
 
         let refusals = *self.batches.lock().get(&self.key(to, batch))?;
         refusals.begin_before(batch).then_some(refusals.first_sequence)
+    }
+
+    /// Whether a limit has refused one of the producer's batches.
+    pub fn has_met_limit(&self, to: Destination<'_>, batch: &SequencedBatch) -> bool {
+        self.batches.lock().get(&self.key(to, batch)).is_some_and(|refusals| refusals.has_met_limit)
     }
 
     /// Forgets the producer's refusals, unless a later batch is among them.

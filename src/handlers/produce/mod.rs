@@ -195,9 +195,12 @@ impl Appender<'_> {
                     MaybeFuture::Ready(Err(self.response_without_topic(destination, error)))
                 }
                 (None, Ok(topic)) => {
+                    let begins_at =
+                        sequenced.and_then(|batch| refused_batches.comes_before(destination, &batch));
                     let options = AppendOptions {
-                        begins_at: sequenced
-                            .and_then(|batch| refused_batches.comes_before(destination, &batch)),
+                        begins_at,
+                        follows_limit: begins_at.is_some()
+                            && sequenced.is_some_and(|it| refused_batches.has_met_limit(destination, &it)),
                         is_caller_busy: self.budget.is_used_up(Clock::cpu_time_of_thread),
                         ..AppendOptions::default()
                     };

@@ -171,10 +171,13 @@ impl HousekeepingState {
         log_dir.write_canary();
         log_dir.update_space();
         if log_dir.is_full() {
-            self.active.iter().for_each(Log::free_space);
+            self.active.iter().for_each(|log| log.free_space(u64::MAX));
             log_dir.end_delete_delays();
         } else {
-            self.active.iter().filter(|log| log.has_deleted_segments()).for_each(Log::free_space);
+            self.active
+                .iter()
+                .filter(|log| log.has_deleted_segments())
+                .for_each(|log| log.free_space(u64::MAX));
         }
         if checkpoint(log_dir, self.active.iter().filter(|log| log.is_in(log_dir)), &due) {
             log_dir.delete_due_files(now);

@@ -154,7 +154,14 @@ impl Producers {
     ) -> Result<Option<Batch>, AppendError> {
         match options.origin {
             Origin::Client if header.has_producer_id() => {
-                let repeated = self.check(header, options.begins_at)?;
+                let repeated = match self.check(header, options.begins_at) {
+                    Err(AppendError::OutOfOrderSequence { expected, got, .. })
+                        if options.follows_limit && got > expected && self.begins_transaction(header) =>
+                    {
+                        None
+                    }
+                    checked => checked?,
+                };
                 if repeated.is_none() && header.is_transactional() && !mutated(Mutation::T2Unverified) {
                     let needed = self.verification_guard(header.producer(), epoch);
                     let is_verified = if mutated(Mutation::T2OldGuard) {
@@ -179,6 +186,14 @@ impl Producers {
             }
             Origin::Client | Origin::Coordinator | Origin::Source => Ok(None),
         }
+    }
+
+    /// Whether a batch is the first one of a transaction, in an epoch that may have had others before.
+    fn begins_transaction(&self, header: &BatchHeader) -> bool {
+        let is_between =
+            |state: &ProducerState| state.epoch == header.producer_epoch && state.transaction_start.is_none();
+        header.is_transactional()
+            && self.entries.get(&header.producer_id).is_none_or(|state| is_between(state))
     }
 
     /// Checks the sequence of a client's batch (`ProducerAppendInfo`). `Some` contains the earlier batch that

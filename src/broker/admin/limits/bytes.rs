@@ -11,6 +11,7 @@ use ketcd_base::types::TopicName;
 use ketcd_base::{debug, info, warn};
 use ketcd_config::limits::Limits;
 use ketcd_metadata::image::ClusterImage;
+use ketcd_replication::Partition;
 use tokio_util::sync::CancellationToken;
 
 use crate::context::BrokerContext;
@@ -19,6 +20,10 @@ use crate::context::prefix_sizes::PrefixSize;
 
 /// The time between two measurements. A prefix can exceed its limit by what its producers write meanwhile.
 const INTERVAL: Duration = Duration::from_millis(500);
+/// The active segments of a prefix hold at most one of this many parts of its limit.
+const ACTIVE_PART: u64 = 4;
+/// No limit seals a smaller segment, because its files would take more space than its records.
+const SEGMENT_BYTES_MIN: u64 = 16 << 10;
 
 /// Keeps [`BrokerContext::prefix_sizes`] and the registration current, until `stop`. Without such limits, it
 /// only waits for images.
@@ -42,7 +47,7 @@ pub async fn measure_bytes(cx: Arc<BrokerContext>, stop: CancellationToken) {
     }
 }
 
-/// Adds up the logs under `prefix`. If the prefix is full, its logs give back the space of deleted records.
+/// Adds up the logs under `prefix`, and frees what they no longer need.
 fn measure(cx: &BrokerContext, image: &ClusterImage, prefix: &TopicName, most_bytes: u64) -> PrefixSize {
     let others = image.brokers.values().filter(|live| live.id != cx.id());
     let size = PrefixSize {
@@ -51,10 +56,15 @@ fn measure(cx: &BrokerContext, image: &ClusterImage, prefix: &TopicName, most_by
         most_bytes,
         other_full_brokers: others.filter(|it| it.full_prefixes.contains(prefix)).map(|it| it.id).collect(),
     };
-    if size.is_full() {
-        cx.partitions.under(prefix).iter().for_each(|partition| partition.log().free_space());
-    }
+    free_space(&cx.partitions.under(prefix), &size);
     size
+}
+
+/// Lets the `replicas` of a prefix give back the space of their old records. Retention, trims and compaction
+/// free only sealed segments, so all active segments together get only a part of the limit.
+fn free_space(replicas: &[Arc<Partition>], size: &PrefixSize) {
+    let share = size.most_bytes / ACTIVE_PART / replicas.len().max(1) as u64;
+    replicas.iter().for_each(|replica| replica.log().free_space(share.max(SEGMENT_BYTES_MIN)));
 }
 
 /// Writes the full prefixes to this broker's registration, unless it has them. Returns false after a failure.

@@ -1,8 +1,10 @@
 //! Limits for a prefix of topic names: sets them, reports their use, and refuses the changes that break them.
 //!
-//! [`rules`] decides about a single topic. [`ketcd_metadata::limits`] counts the partitions of a prefix, and
-//! [`bytes`] measures its size. No prefix may match an internal topic, so these never have a limit.
+//! [`rules`] decides about a single topic, and [`ketcd_metadata::limits`] counts the partitions of a prefix.
+//! [`bytes`] measures its size, and [`arrivals`] the replicas that a request would add. No prefix may match
+//! an internal topic, so these never have a limit.
 
+mod arrivals;
 mod bytes;
 mod rules;
 

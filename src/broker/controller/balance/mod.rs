@@ -33,14 +33,13 @@ use tokio_util::sync::CancellationToken;
 use self::next_plan::{NextPlan, Round};
 use super::locations::{Selection, moves_back};
 use super::replacement::OfflineSince;
-use super::space;
 use crate::admin::Admin;
 use crate::admin::elect_leaders::{ElectionKind, ElectionRequest};
 use crate::admin::leaving::{DRAINING, LEAVING, has_left, is_leaving};
 use crate::admin::reassignments::{Reassign, find_partition};
 use crate::context::BrokerContext;
 use crate::election::after_restore::AfterRestore;
-use crate::peers::Peers;
+use crate::peers::{Peers, log_dirs};
 
 /// Cluster-wide configuration key: the controller spreads replicas evenly over all brokers.
 pub const REBALANCE: &str = "ketcd.rebalance";
@@ -232,7 +231,7 @@ async fn move_replicas(balancer: &Balancer, image: &Arc<ClusterImage>, round: &R
         return Some(BUSY);
     }
 
-    let described = space::describe(&balancer.peers, image).await;
+    let described = log_dirs::describe(&balancer.peers, image).await;
     let next = {
         let image = Arc::clone(image);
         let round = round.clone();

@@ -9,7 +9,8 @@ use ketcd_metadata::image::ClusterImage;
 
 use super::{members, placed};
 use crate::admin::leaving::is_leaving;
-use crate::controller::space::{Described, Space};
+use crate::controller::space::Space;
+use crate::peers::log_dirs::Described;
 
 /// What a round knows beside the image and the disks.
 #[derive(Clone)]

@@ -80,7 +80,7 @@ impl ConsumerGroup {
     /// remain and the policy allows it, the group becomes a classic one instead (see
     /// [`ConsumerGroup::downgraded`]).
     pub(super) fn remove_members(&mut self, context: &mut Context<'_>, gone: Vec<Name>, why: &'static str) {
-        let Some(first) = gone.first().cloned() else { return };
+        let Some(first) = gone.first().map(|id| self.with_client(id)) else { return };
         for member in &gone {
             info!(group = %self.group, %member, reason = why, "member is removed");
         }

@@ -68,9 +68,21 @@ impl ConsumerGroup {
 
     /// Writes the next group epoch, which begins a rebalance.
     pub(super) fn bump_epoch(&mut self, context: &mut Context<'_>, metadata_hash: i64, reason: &Reason<'_>) {
-        self.rebalances.begin(&self.group, self.epoch, reason, context.now.wall_ms);
+        let member = reason.member().map(|id| self.with_client(id));
+        let reason = member.as_deref().map_or(*reason, |member| reason.naming(member));
+        self.rebalances.begin(&self.group, self.epoch, &reason, context.now.wall_ms);
         let value = ConsumerGroupValue { epoch: self.epoch.saturating_add(1), metadata_hash };
         self.write(context, ConsumerRecord::Group(Some(value)));
+    }
+
+    /// Adds the client id and the host to the id of a present member. That id alone is a random text.
+    pub(super) fn with_client(&self, id: &str) -> String {
+        self.members.get(id).map_or_else(
+            || id.to_owned(),
+            |Member { metadata, .. }| {
+                format!("{id} ({}@{})", metadata.client_id, metadata.client_host.trim_start_matches('/'))
+            },
+        )
     }
 
     /// Hash of the metadata of the subscribed topics.

@@ -97,14 +97,23 @@ impl Log {
     }
 
     /// Queues the deletion of the segments before the log start offset, without waiting for the next
-    /// retention check. If only the active segment is left and all its records are deleted, it goes too.
-    pub fn free_space(self: &Arc<Self>) {
+    /// retention check. If only the active segment is left and all its records are deleted, it goes too. An
+    /// active segment with more than `active_bytes_max` is sealed, so that it can be deleted or compacted.
+    pub fn free_space(self: &Arc<Self>, active_bytes_max: u64) {
         let start = self.log_start_offset().get();
         let is_deleted = |segment: &Arc<Segment>| segment.size_bytes() > 0 && segment.end_offset() <= start;
         let has_one = self.segments().is_some_and(|all| all.first().is_some_and(is_deleted));
-        if has_one || self.has_deleted_segments() {
-            // After a failure, the next round of housekeeping tries again.
-            drop(self.submit_as(Work::Rewrite, |writing| {
+        let is_too_large = move |log: &Self| {
+            let active = log.segments().and_then(|all| Some(all.last()?.size_bytes()));
+            active.is_some_and(|bytes| u64::from(bytes) > active_bytes_max)
+        };
+        if has_one || self.has_deleted_segments() || is_too_large(self) {
+            // After a failure, the next call tries again.
+            drop(self.submit_as(Work::Rewrite, move |writing| {
+                let log = writing.log;
+                if is_too_large(log) {
+                    writing.open()?.roll(&log.config())?;
+                }
                 writing.seal_deleted_segment()?;
                 writing.delete_segments_before_start()
             }));

@@ -18,7 +18,9 @@ use crate::context::EtcdContext;
 use crate::error::MetadataError;
 use crate::handle::Metadata;
 use crate::image::apply::{Change, KeyEvent};
+use crate::inspect::StoredCluster;
 use crate::keys::{AuditValue, Key, Record};
+use crate::txn::builders;
 use crate::watch::load::Pages;
 
 /// The size of the values that the trail keeps.
@@ -29,6 +31,8 @@ const NUMBER_BYTES: usize = 256;
 /// others too.
 const WHO_CHARS_MAX: usize = 400;
 const WHAT_CHARS_MAX: usize = 2_500;
+/// The author of the entries that say which other entries were removed.
+const REMOVER: &str = "history";
 
 /// Some entries of the audit trail.
 #[derive(Debug, Default)]
@@ -39,6 +43,8 @@ pub struct AuditTrail {
     pub begins_ms: Option<Millis>,
     /// The number of earlier entries that were selected too, but left out.
     pub left_out: usize,
+    /// Whether entries were removed to make room, and so may be missing after `begins_ms`.
+    pub has_gaps: bool,
 }
 
 /// Truncates the two texts of an entry to their maximum lengths.
@@ -63,6 +69,21 @@ pub(crate) fn entry_of(stored: &KeyEvent) -> Option<AuditValue> {
 /// Counts the numbers that a value of this size uses.
 const fn numbers_of(bytes: usize) -> u64 {
     bytes.div_ceil(NUMBER_BYTES) as u64
+}
+
+impl StoredCluster {
+    /// Adds an entry for a change that a command has made in etcd, without a broker.
+    pub(crate) async fn add_to_trail(
+        &self,
+        who: &str,
+        what: &str,
+        at_ms: Millis,
+    ) -> Result<(), MetadataError> {
+        let (who, what) = texts(who, what);
+        let entry = Record::new(AuditValue { at_ms, broker: BrokerId(-1), who, what, revision: 0 }).encode();
+        let write = |number| builders::append_audit(&self.keys, vec![(number, entry.clone())]);
+        self.connector.append(&self.keys, &Key::Audit(0), 0, write).await.map(drop)
+    }
 }
 
 impl Metadata {
@@ -92,6 +113,7 @@ impl Metadata {
             while let Some(page) = pages.next().await? {
                 for entry in page.iter().filter_map(entry_of) {
                     trail.begins_ms.get_or_insert(entry.at_ms);
+                    trail.has_gaps |= entry.who == REMOVER;
                     trail.entries.extend(Some(entry).filter(&selects));
                     if trail.entries.len() > most {
                         trail.entries.pop_front();

@@ -8,7 +8,7 @@ use tokio::sync::watch;
 use tokio::time::{Instant, MissedTickBehavior};
 use tokio_util::sync::CancellationToken;
 
-use super::{BYTES_KEPT, new_entry, numbers_of, removal};
+use super::{BYTES_KEPT, REMOVER, new_entry, numbers_of, removal};
 use crate::context::EtcdContext;
 use crate::error::{MetadataError, Remedy};
 use crate::keys::Key;
@@ -25,8 +25,6 @@ const RETRY: Duration = Duration::from_secs(1);
 const WRITTEN_WITHIN: Duration = Duration::from_secs(2);
 /// How often a broker looks for entries that have expired.
 const EXPIRY_INTERVAL: Duration = Duration::from_hours(1);
-/// The author of the entries that say which other entries were removed.
-const REMOVER: &str = "history";
 
 /// The encoded entries that are not in etcd yet. It holds as many bytes as the trail itself, because one
 /// request may delete thousands of topics or groups.

@@ -1,9 +1,11 @@
 //! `ketcd topic copy`, `topic consume --until`, and records that a topic's retention would delete at once.
 
-use harness::Broker;
+use harness::client::begin_transaction;
+use harness::{Broker, block_on, eventually_blocking};
 use serde_json::{Value, json};
 
 use super::{Secured, assert_refused, json, run};
+use crate::broker::fixture::LONG_MS;
 
 /// Writes these records, and keeps their partitions.
 fn produce(broker: &Broker, topic: &str, records: &[Value]) {
@@ -106,6 +108,19 @@ fn group_never_gets_an_offset_outside_of_the_log() {
     assert_refused(&run(&broker, "topic copy a b --group overtaken"), &["no offset 1", "group seek"]);
     assert_refused(&run(&broker, "topic copy a b --group new --from 0"), &["no offset 0", "--from start"]);
     assert_eq!(copied("--group new --from start"), 3);
+}
+
+#[test]
+fn open_transaction_is_named_and_does_not_move_the_beginning_of_a_group() {
+    let broker = Broker::start_ephemeral(&["--topic", "a:1", "--topic", "b:1"]);
+    block_on(async { begin_transaction(&mut broker.peer().await, "a", "open", LONG_MS).await });
+    broker.run_with(&["topic", "produce", "a"], "before\nfrom\n").ok();
+    let held_back = run(&broker, "topic copy a b --group g --from 2");
+    assert!(held_back.code == 0 && held_back.stderr.contains("open transaction"), "{held_back:?}");
+
+    run(&broker, "txn abort open --yes").ok();
+    eventually_blocking("the marker counts", || json(&broker, "topic copy a b --group g")["records"] != 0);
+    assert_eq!(run(&broker, "topic consume b --until end").ok(), "from\n");
 }
 
 #[test]

@@ -1,12 +1,19 @@
 //! Limits for a prefix of topic names.
 
-use harness::client::produce_request;
-use harness::{Broker, block_on, eventually_blocking};
+use harness::client::{begin_transaction, named, produce_request};
+use harness::{Broker, block_on, eventually, eventually_blocking};
+use ketcd::client::BrokerConn;
+use ketcd::client::messages::add_partitions_to_txn_request::AddPartitionsToTxnTopic;
+use ketcd::client::messages::{
+    AddPartitionsToTxnRequest, EndTxnRequest, InitProducerIdResponse, TransactionalId,
+};
 use ketcd::protocol::error::ErrorCode;
+use ketcd::protocol::records::batch::ATTRIBUTE_TRANSACTIONAL;
 use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use serde_json::json;
 
 use super::{Secured, assert_refused, json, run};
+use crate::broker::fixture::LONG_MS;
 
 #[track_caller]
 fn assert_violates(broker: &Broker, words: &str, parts: &[&str]) {
@@ -170,4 +177,110 @@ fn retry_of_a_stored_batch_succeeds_while_its_prefix_is_over_its_bytes() {
         [0, 1, 2].map(|sequence| produce(sequence).0),
         [ErrorCode::None, ErrorCode::PolicyViolation, ErrorCode::PolicyViolation]
     );
+}
+
+/// Writes one record to `shop.a` in the transaction `app`, as a client does that keeps its epoch.
+async fn write_in_transaction(
+    peer: &mut BrokerConn,
+    producer: &InitProducerIdResponse,
+    sequence: i32,
+) -> ErrorCode {
+    let batch = BatchBuilder::new().producer(producer.producer_id.0, producer.producer_epoch, sequence);
+    let mut batch = batch.attributes(ATTRIBUTE_TRANSACTIONAL);
+    batch.push(NewRecord { timestamp: -1, value: Some(b"v"), ..NewRecord::default() }).unwrap();
+    let request = produce_request("shop.a", 0, -1, Some(batch.build()));
+    let response =
+        peer.call_at(&request.with_transactional_id(Some(TransactionalId("app".into()))), 11).await;
+    ErrorCode::from_code(response.unwrap().responses[0].partition_responses[0].error_code).unwrap()
+}
+
+async fn abort_and_begin_again(peer: &mut BrokerConn, producer: &InitProducerIdResponse) {
+    let end = EndTxnRequest::default()
+        .with_transactional_id(TransactionalId("app".into()))
+        .with_producer_id(producer.producer_id)
+        .with_producer_epoch(producer.producer_epoch);
+    assert_eq!(peer.call_at(&end, 3).await.unwrap().error_code, 0);
+
+    let topic = AddPartitionsToTxnTopic::default().with_name(named("shop.a")).with_partitions(vec![0]);
+    let add = AddPartitionsToTxnRequest::default()
+        .with_v3_and_below_transactional_id(end.transactional_id)
+        .with_v3_and_below_producer_id(producer.producer_id)
+        .with_v3_and_below_producer_epoch(producer.producer_epoch)
+        .with_v3_and_below_topics(vec![topic]);
+    eventually("the next transaction begins", async || {
+        let topics = peer.call_at(&add, 3).await.unwrap().results_by_topic_v3_and_below;
+        topics[0].results_by_partition[0].partition_error_code == 0
+    })
+    .await;
+}
+
+#[test]
+fn transaction_after_a_refusal_may_skip_the_sequences_of_the_refused_batches() {
+    let broker = Broker::start_ephemeral(&["--topic", "shop.a:1"]);
+    block_on(async {
+        let mut peer = broker.peer().await;
+        let producer = begin_transaction(&mut peer, "shop.a", "app", LONG_MS).await;
+        run(&broker, "limit set shop. bytes=1").ok();
+        broker.wait_for_line(0, "a prefix is over its limit");
+        assert_eq!(write_in_transaction(&mut peer, &producer, 1).await, ErrorCode::PolicyViolation);
+        run(&broker, "limit set shop. bytes=1GiB").ok();
+        broker.wait_for_line(0, "a prefix is within its limit again");
+
+        // Within the transaction, a gap would let it commit without the refused batch.
+        assert_eq!(write_in_transaction(&mut peer, &producer, 2).await, ErrorCode::OutOfOrderSequenceNumber);
+        abort_and_begin_again(&mut peer, &producer).await;
+        assert_eq!(write_in_transaction(&mut peer, &producer, 3).await, ErrorCode::None);
+    });
+}
+
+#[test]
+fn trim_of_most_records_makes_room_although_segments_may_be_larger_than_the_limit() {
+    let broker = Broker::start_ephemeral(&["--topic", "shop.a:1"]);
+    run(&broker, "limit set shop. bytes=100000").ok();
+    let produce = |bytes| broker.run_with(&["topic", "produce", "shop.a"], &"x".repeat(bytes));
+    produce(90_000).ok();
+    eventually_blocking("it is measured", || {
+        run(&broker, "cluster health").ok().contains("will refuse writes")
+    });
+    produce(20_000).ok();
+    broker.wait_for_line(0, "a prefix is over its limit");
+
+    run(&broker, "topic trim shop.a --before -1 --yes").ok();
+    eventually_blocking("the prefix has room", || produce(1).code == 0);
+}
+
+#[test]
+fn undelete_that_would_fill_the_prefix_is_refused() {
+    let broker = Broker::start_dev(&["--set", "delete.undo.ms=1h", "--topic", "shop.a", "--topic", "shop.b"]);
+    let produce = |topic| broker.run_with(&["topic", "produce", topic], &"x".repeat(60_000)).ok();
+    produce("shop.a");
+    produce("shop.b");
+    run(&broker, "topic delete shop.b --yes").ok();
+    run(&broker, "limit set shop. bytes=100000").ok();
+
+    assert_violates(&broker, "topic undelete shop.b", &["bytes=97.7 KiB"]);
+    run(&broker, "limit set shop. bytes=1GiB").ok();
+    run(&broker, "topic undelete shop.b").ok();
+}
+
+#[test]
+fn apply_loosens_limits_before_it_changes_topics_and_tightens_them_afterwards() {
+    let broker = Broker::start_ephemeral(&[]);
+    let folder = harness::directory();
+    let file = folder.path().join("shop.yaml");
+    let apply = |limits: &str, partitions: usize, options: &str| {
+        let text = format!(
+            "kind: ClusterSettings\nspec: {{limits: {{shop.: {{{limits}}}}}}}\n---\nkind: KafkaTopic\n\
+             metadata: {{name: shop.a}}\n\
+             spec: {{partitions: {partitions}, config: {{retention.ms: {partitions}000}}}}\n"
+        );
+        std::fs::write(&file, text).unwrap();
+        run(&broker, &format!("apply -f {} {options}", file.display()))
+    };
+
+    apply("partitions: 2, retention: 1s", 2, "--yes").ok();
+    assert_eq!(apply("partitions: 4, retention: 4s", 4, "--dry-run").code, 3);
+    apply("partitions: 4, retention: 4s", 4, "--yes").ok();
+    assert_eq!(json(&broker, "limit list")[0]["partitions"], 4);
+    assert_ne!(apply("partitions: 5, retention: 9s", 6, "--yes").code, 0);
 }

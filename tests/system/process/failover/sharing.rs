@@ -83,4 +83,9 @@ async fn leader_refuses_writes_while_the_prefix_is_over_its_bytes_on_a_follower(
 
     run(&first, "topic trim shop.a --partition 1 --before end --yes").ok();
     eventually("the follower has room", async || produce("0", 1).code == 0).await;
+
+    produce("1", 30_000).ok();
+    produce("2", 30_000).ok();
+    let moved = run(&first, "topic reassign shop.a 2=1,3");
+    assert!(moved.code != 0 && moved.stderr.contains("bytes=97.7 KiB"), "{moved:?}");
 }
