@@ -202,7 +202,7 @@ const fn of_feature_update(error: &UpdateError) -> ErrorCode {
 const fn of_mark(error: &MarkError) -> ErrorCode {
     match error {
         MarkError::UnknownTopic { .. } => ErrorCode::UnknownTopicId,
-        MarkError::NoMirror(_) => ErrorCode::PolicyViolation,
+        MarkError::NoMirror(_) | MarkError::Paused(_) => ErrorCode::PolicyViolation,
         MarkError::BeingRestored(_) => ErrorCode::LeaderNotAvailable,
         MarkError::Invalid(_) | MarkError::Metadata(MetadataError::TooLarge { .. }) => {
             ErrorCode::InvalidRequest

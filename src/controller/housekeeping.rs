@@ -118,6 +118,7 @@ mod tests {
             undo: None,
             mirror: None,
             was_mirror: false,
+            promotion: None,
         };
         image.topic_values.insert(id(), Arc::new(value));
         image

@@ -88,6 +88,7 @@ mod tests {
             undo: Some(Box::new(undo)),
             mirror: None,
             was_mirror: false,
+            promotion: None,
         };
         (1..=4).filter(|id| is_needed_for(image, &topic, BrokerId(*id))).collect()
     }

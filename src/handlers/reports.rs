@@ -6,6 +6,7 @@ use std::future::ready;
 use std::sync::{Arc, LazyLock};
 
 use futures_util::future::BoxFuture;
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{BrokerId, TopicPartition};
 use ketcd_broker::admin::assignment::Hosts;
 use ketcd_broker::admin::configs::{broker_entity, entries};
@@ -16,7 +17,7 @@ use ketcd_broker::reports::{history, why};
 use ketcd_broker::{Broker, links, tiering};
 use ketcd_client::reports::{
     Argument, CLIENTS, ClientFilter, ClientList, DAMAGED, DELETED_TOPICS, DRAIN_PREVIEW, HISTORY, HOLES,
-    LIMITS, LINK, LOGS, LOSSES, LimitReport, MIRROR, NODES, OFFLINE_BROKERS, PROBLEMS, PROMOTED,
+    LIMITS, LINK, LOGS, LOSSES, LimitReport, MIRROR, NODES, OFFLINE_BROKERS, PROBLEMS, PROMOTED, PROMOTION,
     PartitionReport, REBALANCE_PREVIEW, REBALANCES, REMOVALS, RESTORED_LOGS, Rebalance, RebalancePreview,
     Report, STATUS, STRAYS, TIERS, WARNINGS, WHY, WRITER_SETTING_KEYS, WRITER_SETTINGS,
 };
@@ -56,9 +57,13 @@ pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
         Question::of_peer(&HOLES, |broker, question| broker.replicas.report_holes(question)),
         Question::of_peer(&LOGS, |broker, partitions| by_logs::report(&broker.cx, partitions)),
         Question::of_peer(&REMOVALS, |broker, partition| broker.reports.own_removals(partition)),
-        Question::about_topic(&MIRROR, |asked, topic| asked.image.mirror(topic.id).cloned()),
-        Question::about_topic(&PROMOTED, |asked, topic| {
-            asked.image.topic_values.get(&topic.id).is_some_and(|value| value.was_mirror)
+        Question::about_topic(&MIRROR, |asked, topic| {
+            let mark = asked.image.mirror(topic.id)?.clone();
+            Some(MirrorMark { is_paused: asked.image.is_paused_mirror(topic.id), ..mark })
+        }),
+        Question::about_topic(&PROMOTED, |asked, topic| asked.image.was_mirror(topic.id)),
+        Question::about_topic(&PROMOTION, |asked, topic| {
+            asked.image.topic_values.get(&topic.id)?.promotion.as_deref().cloned()
         }),
         Question::about_topic(&TIERS, |asked, topic| {
             let held = asked.broker.cx.partitions.topic(topic.name.as_str());

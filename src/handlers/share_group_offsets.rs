@@ -174,7 +174,9 @@ async fn alter(
     let mut topics = Vec::new();
     let mut offsets = StartOffsets::new();
     for (name, asked) in request.topics {
-        let id = readable(&image, access, &name);
+        let id = readable(&image, access, &name).and_then(|id| {
+            if request.is_copy && !image.takes_copies(id) { Err(ErrorCode::PolicyViolation) } else { Ok(id) }
+        });
         let partitions = asked.into_iter().map(|(index, offset)| {
             let exists = id.and_then(|id| {
                 image.partition(id, index).map(|_| id).ok_or(ErrorCode::UnknownTopicOrPartition)
@@ -196,7 +198,7 @@ async fn alter(
     let moves: Vec<String> = moves.collect();
     let alteration = AlterStartOffsets { group: request.group.clone(), offsets };
     context.broker.coordinators.group.ask(&request.group, alteration).await??;
-    if !moves.is_empty() {
+    if !moves.is_empty() && !request.is_copy {
         context.audit(format!("reset offsets of group {}: {}", request.group, moves.join(", ")));
     }
     Ok(topics)

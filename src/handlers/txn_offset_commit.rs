@@ -102,6 +102,7 @@ fn ordinary(request: TxnOffsetCommit) -> OffsetCommit {
             offset: partition.offset,
             leader_epoch: partition.leader_epoch,
             metadata: partition.metadata,
+            ..CommitPartition::default()
         });
         CommitTopic { name: topic.name, id: topic.id, partitions: partitions.collect() }
     });

@@ -319,6 +319,7 @@ fn put_topic(backup: &mut Backup, image: &ClusterImage, topic: &TopicImage, adop
         undo: None,
         mirror: earlier.and_then(|value| value.mirror.clone()),
         was_mirror: earlier.is_some_and(|value| value.was_mirror),
+        promotion: earlier.and_then(|value| value.promotion.clone()),
     };
     backup.put(&Key::TopicById(topic.id), value);
     backup.put(&Key::TopicByName(topic.name.clone()), TopicNameValue { id: topic.id });

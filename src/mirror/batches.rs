@@ -4,24 +4,61 @@
 //! because compaction has removed the offsets between them. The mirror gets three batches: 10 to 12, an empty
 //! batch for 13 to 19, and 20 to 24. The empty batch lets the mirror's leader insist on contiguous offsets,
 //! so a batch that went missing on its way can never pass for a gap of compaction.
+//!
+//! If the source has deleted the records after the mirror's end, the markers of the mirror's open
+//! transactions may be among them. That gap then begins with markers that abort these transactions (rule M9).
+//! The source has deleted their records too, so nothing is lost by that. If such a transaction goes on after
+//! the gap, the mirror takes its later records for a new transaction, which the source's marker ends.
+//!
+//! A gap may have fewer offsets than there are open transactions. It cannot have had the markers of all of
+//! them then. So transactions whose producers appear after the gap stay open, and the mirror moves its log
+//! start past their first records before it takes any later batch.
+
+use std::collections::BTreeSet;
 
 use bytes::Bytes;
 use ketcd_base::types::mirror::{MIRRORED_PRODUCER_BIT, Stop, StopCause};
+use ketcd_base::types::{Millis, Producer};
 use ketcd_log::format::empty::empty_batches;
 use ketcd_protocol::records::batch::{BATCH_HEADER_BYTES, BatchHeader};
 use ketcd_protocol::records::legacy::{Message, Prefix};
+use ketcd_protocol::records::marker::EndMarker;
 
 /// The mirror's leader replaces the leader epoch of each batch.
 const NO_EPOCH: i32 = -1;
 
 /// Where the copy of a partition goes on.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Position {
     /// The end of the mirror's log.
     pub end: i64,
     /// The offset to fetch. It is above `end` only if the source has deleted the records between the two.
     pub next: i64,
+    /// The transactions that are open in the mirror, if the source has deleted all records before `end`.
+    pub abandoned: Vec<Abandoned>,
 }
+
+/// A transaction that is open in a mirror, and whose records the source has deleted.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Abandoned {
+    pub producer: Producer,
+    pub coordinator_epoch: i32,
+    /// The timestamp of its last record. Its marker gets no later one, which would be found by a search for
+    /// the records after it.
+    pub timestamp: Millis,
+}
+
+impl Abandoned {
+    fn abort_at(self, base_offset: i64) -> Vec<u8> {
+        let marker = EndMarker { commits: false, coordinator_epoch: self.coordinator_epoch };
+        // The checksum does not cover the base offset, which is the first field.
+        let batch = marker.batch(self.producer, self.timestamp);
+        [&base_offset.to_be_bytes(), batch.get(size_of::<i64>()..).unwrap_or_default()].concat()
+    }
+}
+
+/// Why the copy stops, and the offset of the source that belongs to that cause.
+type Obstacle = (StopCause, i64);
 
 /// Contiguous batches that begin at the end of a mirror.
 #[derive(Debug, Default)]
@@ -33,13 +70,18 @@ pub struct Chunk {
     pub records: u64,
     /// Why the next batch of the source must not be copied.
     pub stop: Option<Stop>,
+    /// Whether an abandoned transaction stays open. The chunk then ends before the source's next batch.
+    pub keeps_transaction: bool,
+    /// The transactions that the next gap must abort.
+    abandoned: Vec<Abandoned>,
 }
 
 impl Chunk {
     /// Takes the whole batches in `fetched`. `may_miss_tombstones` says that the mirror has been behind for
     /// longer than the source keeps tombstones and markers, so any sign of compaction stops the copy.
-    pub fn of(fetched: &Bytes, from: Position, may_miss_tombstones: bool) -> Self {
-        let mut chunk = Self { batches: Vec::with_capacity(fetched.len()), end: from.end, ..Self::default() };
+    pub fn of(fetched: &Bytes, from: &Position, may_miss_tombstones: bool) -> Self {
+        let batches = Vec::with_capacity(fetched.len());
+        let mut chunk = Self { batches, end: from.end, abandoned: from.abandoned.clone(), ..Self::default() };
         let mut rest = fetched.clone();
         loop {
             let next = chunk.end.max(from.next);
@@ -48,7 +90,16 @@ impl Chunk {
                 Ok(Some((header, _))) if may_miss_tombstones && shows_compaction(&header, next) => {
                     Err((StopCause::TombstonesMayBeLost, next))
                 }
-                Ok(Some((header, batch))) => chunk.add(header, &batch),
+                Ok(Some((header, _))) if chunk.lacks_room_before(&header) => {
+                    match chunk.keep_continued(fetched, header.base_offset) {
+                        Ok(()) => return chunk,
+                        stopped => stopped,
+                    }
+                }
+                Ok(Some((header, batch))) => {
+                    chunk.abort_abandoned();
+                    chunk.add(header, &batch)
+                }
                 Err(Unreadable) => Err((StopCause::Unreadable, next)),
             };
 
@@ -59,15 +110,66 @@ impl Chunk {
         }
     }
 
+    /// Covers the offsets up to `end`, where the source's log begins and ends. Without room for all markers,
+    /// it waits: the source still has open transactions then, whose markers will come.
+    pub fn reach_empty_source(&mut self, end: i64) {
+        if self.abandoned.len() <= self.room_before(end) {
+            self.abort_abandoned();
+            self.fill_to(end);
+        }
+    }
+
+    /// Returns where the copy goes on after this chunk, which has begun at `from`.
+    pub fn position_after(&self, from: &Position) -> Position {
+        Position { end: self.end, next: from.next.max(self.end), abandoned: self.abandoned.clone() }
+    }
+
+    fn room_before(&self, offset: i64) -> usize {
+        usize::try_from(offset - self.end).unwrap_or(0)
+    }
+
+    /// Whether the gap before this batch of the source is too small to abort all abandoned transactions.
+    fn lacks_room_before(&self, next: &BatchHeader) -> bool {
+        self.abandoned.len() > self.room_before(next.base_offset)
+    }
+
+    /// Fills the gap before `offset` with markers, and leaves the other abandoned transactions open. It fails
+    /// unless the batches in `fetched` show that the source will end each of those.
+    fn keep_continued(&mut self, fetched: &Bytes, offset: i64) -> Result<(), Obstacle> {
+        let mut rest = fetched.clone();
+        let later =
+            std::iter::from_fn(|| take_batch(&mut rest).ok()?).filter(|(it, _)| it.is_transactional());
+        let producers: BTreeSet<i64> = later.map(|(header, _)| mirrored(header).producer_id).collect();
+        let goes_on = |transaction: &Abandoned| producers.contains(&transaction.producer.id.get());
+
+        // Without a gap, no marker can be lost.
+        let room = self.room_before(offset);
+        if room > 0 && self.abandoned.iter().filter(|it| !goes_on(it)).count() > room {
+            return Err((StopCause::MarkerMayBeLost, offset));
+        }
+        self.abandoned.sort_by_key(goes_on);
+        self.abandoned.truncate(room);
+        self.abort_abandoned();
+        self.keeps_transaction = true;
+        Ok(())
+    }
+
+    fn abort_abandoned(&mut self) {
+        for transaction in std::mem::take(&mut self.abandoned) {
+            self.batches.extend(transaction.abort_at(self.end));
+            self.end += 1;
+        }
+    }
+
     /// Covers the offsets from the end of this chunk up to `offset` with empty batches.
-    pub fn fill_to(&mut self, offset: i64) {
+    fn fill_to(&mut self, offset: i64) {
         for batch in empty_batches(self.end..offset, NO_EPOCH) {
             self.batches.extend_from_slice(&batch);
         }
         self.end = self.end.max(offset);
     }
 
-    fn add(&mut self, header: BatchHeader, batch: &[u8]) -> Result<(), (StopCause, i64)> {
+    fn add(&mut self, header: BatchHeader, batch: &[u8]) -> Result<(), Obstacle> {
         if header.may_stand_for_lost_offsets() {
             // Such a batch only covers offsets, so it may begin before the end of the mirror.
             self.fill_to(header.next_offset());
@@ -139,7 +241,8 @@ pub const fn has_all_records(header: &BatchHeader) -> bool {
 pub mod tests {
     use std::ops::Range;
 
-    use ketcd_protocol::records::batch::split;
+    use ketcd_base::types::{ProducerEpoch, ProducerId};
+    use ketcd_protocol::records::batch::{ATTRIBUTE_TRANSACTIONAL, split};
 
     use super::*;
 
@@ -161,7 +264,11 @@ pub mod tests {
     }
 
     fn chunk(fetched: &[Vec<u8>], end: i64, may_miss_tombstones: bool) -> Chunk {
-        Chunk::of(&fetched.concat().into(), Position { end, next: end }, may_miss_tombstones)
+        Chunk::of(
+            &fetched.concat().into(),
+            &Position { end, next: end, abandoned: Vec::new() },
+            may_miss_tombstones,
+        )
     }
 
     /// The offsets, the number of records and the producer of each batch, whose checksums must be right.
@@ -208,8 +315,44 @@ pub mod tests {
 
     #[test]
     fn log_start_within_a_batch_is_neither_a_divergence_nor_compaction() {
-        let chunk = Chunk::of(&batch(95..105, -1).into(), Position { end: 0, next: 100 }, true);
+        let from = Position { end: 0, next: 100, abandoned: Vec::new() };
+        let chunk = Chunk::of(&batch(95..105, -1).into(), &from, true);
         assert_eq!(contents(&chunk), [(0..95, 0, -1), (95..105, 10, -1)]);
+    }
+
+    /// The producer id that `id` has in a mirror.
+    const fn copied(id: i64) -> i64 {
+        id | MIRRORED_PRODUCER_BIT
+    }
+
+    pub fn abandoned(id: i64) -> Abandoned {
+        let producer = Producer { id: ProducerId(copied(id)), epoch: ProducerEpoch(0) };
+        Abandoned { producer, coordinator_epoch: -1, timestamp: 0 }
+    }
+
+    /// The mirror ends at 10, and has open transactions of the producers 7 and 8. The source begins at
+    /// `next`, with a transactional batch of `producer` from `first` to 19.
+    fn after_deletion(next: i64, first: i64, producer: i64) -> Chunk {
+        let mut batch = BatchHeader { attributes: ATTRIBUTE_TRANSACTIONAL, ..header(first..20, producer) };
+        let from = Position { end: 10, next, abandoned: vec![abandoned(7), abandoned(8)] };
+        Chunk::of(&batch.write(b"records").into(), &from, false)
+    }
+
+    #[test]
+    fn gap_after_a_deletion_aborts_the_open_transactions() {
+        let aborts = [(10..11, 1, copied(7)), (11..12, 1, copied(8))];
+        let rest = [(12..15, 0, -1), (15..20, 5, copied(7))];
+        assert_eq!(contents(&after_deletion(15, 15, 7)), [aborts.clone(), rest].concat());
+        assert_eq!(contents(&after_deletion(15, 12, 9)), [&aborts[..], &[(12..20, 8, copied(9))]].concat());
+    }
+
+    #[test]
+    fn gap_without_room_for_all_markers_keeps_only_transactions_that_the_source_will_end() {
+        let outcome =
+            |chunk: Chunk| (contents(&chunk), chunk.keeps_transaction, chunk.stop.map(|it| it.cause));
+        assert_eq!(outcome(after_deletion(11, 11, 7)), (vec![(10..11, 1, copied(8))], true, None));
+        assert_eq!(outcome(after_deletion(15, 10, 9)), (Vec::new(), true, None));
+        assert_eq!(outcome(after_deletion(11, 11, 9)), (Vec::new(), false, Some(StopCause::MarkerMayBeLost)));
     }
 
     #[test]

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
 use ketcd_base::types::TopicId;
-use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop, StopCause};
+use ketcd_base::types::mirror::{MirrorChange, MirrorMark, PAUSE_CAUSE, Stop, StopCause, pause_repair};
 use ketcd_client::requests::mirrors::{self, MarkChanges};
 use ketcd_metadata::features::MIRROR_VERSION;
 use ketcd_operations::client::incomplete::Gaps;
@@ -15,6 +15,8 @@ use ketcd_operations::prelude::*;
 const UNMARKED_INTERNAL_TOPICS: [&str; 2] = ["__cluster_metadata", "__remote_log_metadata"];
 /// The changes of a mark travel in one string, and a string in a request has at most 32,767 bytes.
 const CHANGES_PER_REQUEST: usize = 200;
+/// For the same reason, a list with an offset for each partition is left out if it is longer than this.
+pub(crate) const OFFSETS_BYTES_MAX: usize = 30_000;
 
 /// Connections to both clusters.
 pub struct Clusters {
@@ -89,7 +91,10 @@ pub fn at_source(error: Error) -> Error {
     if !is_denied {
         return named;
     }
-    named.help("the source's user needs Read, Describe and DescribeConfigs on topics, and Describe on groups")
+    named.help(
+        "the source's user needs Read, Describe and DescribeConfigs on topics, and Describe and \
+        DescribeConfigs on groups",
+    )
 }
 
 /// The topics that the source shows, without its internal topics.
@@ -154,7 +159,7 @@ impl Mirror {
 
     pub async fn change_mark(&self, target: &mut Cluster, changes: &[MirrorChange]) -> Outcome {
         for changes in changes.chunks(CHANGES_PER_REQUEST) {
-            let changes = MarkChanges { topic_id: self.id(), changes: changes.to_vec() };
+            let changes = MarkChanges::new(self.id(), changes.to_vec());
             mirrors::change_mark(&mut target.first, &self.name, &changes).await?;
         }
         Ok(())
@@ -163,6 +168,13 @@ impl Mirror {
     /// Explains the stops in the mark.
     pub fn stops(&self) -> Vec<Error> {
         stops(&self.name, self.mark.stopped.iter().map(|(partition, stop)| (*partition, *stop)))
+    }
+
+    /// Explains the pause of this mirror, if it is paused.
+    pub fn pause(&self) -> Option<Error> {
+        let name = &self.name;
+        let problem = || Error::failure(format!("{name} is paused: {PAUSE_CAUSE}")).help(pause_repair(name));
+        self.mark.is_paused.then(problem)
     }
 
     /// Explains an [`Original::Missing`].
@@ -205,6 +217,7 @@ pub(crate) fn loss(topic: &str, partition: i32, offsets: &Range<i64>) -> Error {
         offsets.end - 1
     ))
     .help("the mirror has the later offsets; a longer retention at the source gives the copy more time")
+    .help(format!("to end this warning: ketcd mirror acknowledge {topic}"))
 }
 
 /// Explains that an ordinary topic of the target has the name of a topic that should be copied.
@@ -216,6 +229,10 @@ pub(crate) fn never_mirrored(topic: &str) -> Error {
         "if you do not need its records, stop its clients and delete it: ketcd topic delete {topic}"
     ))
     .help("otherwise leave it out with --exclude-topics of `ketcd mirror run`")
+}
+
+pub(crate) fn no_longer_mirrored(topic: &str) -> Error {
+    Error::failure(format!("topic {topic:?} is no longer a mirror, because it was promoted"))
 }
 
 /// Some topics of the target.
@@ -257,6 +274,21 @@ impl TargetTopics {
     pub fn names(&self) -> BTreeSet<&String> {
         let mirrors = self.mirrors.iter().map(|mirror| &mirror.name);
         mirrors.chain(&self.promoted).chain(&self.ordinary).chain(self.unknown.keys()).collect()
+    }
+
+    /// Reads the topics with these names, and fails unless each of them is a mirror. Without names, it reads
+    /// all topics, and a mark that cannot be read is a gap of `target`.
+    pub async fn mirrors(target: &mut Cluster, names: &[String]) -> Outcome<Self> {
+        if names.is_empty() {
+            let all = Self::read(target, &|_| true).await?;
+            for error in all.unknown.values() {
+                let _ = target.gaps.note::<()>(Err(error.clone()));
+            }
+            return Ok(all);
+        }
+
+        let named = Self::named(target, names).await?;
+        named.promoted.first().map(|name| no_longer_mirrored(name)).map_or(Ok(named), Err)
     }
 
     /// Reads the topics with these names, and fails unless each of them is a mirror or was one.

@@ -1,10 +1,15 @@
 //! Asks both clusters for what [`crate::verdict`] needs to know about partitions of mirrors.
 
+use std::collections::{BTreeMap, BTreeSet};
+
 use ketcd_base::types::mirror::{Stop, StopCause};
+use ketcd_base::types::{Producer, ProducerEpoch, ProducerId};
 use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::{ByPartition, END, Isolation, START};
 use ketcd_operations::prelude::*;
+use ketcd_operations::txn::open::open_in;
 
+use crate::batches::Abandoned;
 use crate::clusters::{Clusters, Mirror, Original, SourceTopics, at_source};
 use crate::fetch::Place;
 use crate::last_batches::{self, Sides};
@@ -62,6 +67,37 @@ pub async fn inspect(
         }
     }
     inspections
+}
+
+/// Returns the open transactions of those `inspected` partitions of `mirror` whose source has deleted all
+/// their records. The last stable offset does not show a transaction that begins before the log.
+///
+/// The answer may be about a later end than the inspected one. The mirror then refuses the next batches.
+pub async fn abandoned_transactions(
+    target: &mut Cluster,
+    mirror: &Mirror,
+    inspected: &[(i32, Inspection)],
+) -> Outcome<BTreeMap<i32, Vec<Abandoned>>> {
+    let given_up = inspected.iter().filter(|(_, it)| (1..=it.source.start).contains(&it.mirror.end));
+    let given_up: BTreeSet<i32> = given_up.map(|(partition, _)| *partition).collect();
+    let mut abandoned: BTreeMap<i32, Vec<Abandoned>> = BTreeMap::new();
+    if given_up.is_empty() {
+        return Ok(abandoned);
+    }
+
+    let mut topic = mirror.topic.clone();
+    topic.partitions.retain(|partition| given_up.contains(&partition.partition_index));
+    for open in open_in(target, &topic).await? {
+        abandoned.entry(open.partition).or_default().push(Abandoned {
+            producer: Producer {
+                id: ProducerId(open.producer_id),
+                epoch: ProducerEpoch(open.producer_epoch),
+            },
+            coordinator_epoch: open.coordinator_epoch,
+            timestamp: open.last_timestamp,
+        });
+    }
+    Ok(abandoned)
 }
 
 /// Joins the places and the offsets of each partition that both clusters have.

@@ -13,10 +13,11 @@
 //!
 //! | module | subject |
 //! |---|---|
-//! | [`run`], [`status`], [`promote`] | the three commands |
+//! | [`run`], [`status`], [`promote`], [`repair`] | the commands |
 //! | [`batches`], [`verdict`] | what is appended to a mirror, and whether the copy may go on; no I/O |
 //! | [`clusters`], [`inspect`], [`last_batches`], [`fetch`] | what both clusters say about their topics and partitions |
-//! | [`settings`], [`groups`] | the settings of topics; the committed offsets of groups |
+//! | [`settings`], [`groups`] | the settings of topics and groups; the offsets of groups |
+//! | [`late`] | the records that reach the source after a promotion |
 //! | [`selection`] | the patterns that choose topics and groups |
 //!
 //! Begin reading at [`verdict`] and [`batches`], and then read [`run`].
@@ -32,7 +33,9 @@ mod fetch;
 mod groups;
 mod inspect;
 mod last_batches;
+mod late;
 pub mod promote;
+pub mod repair;
 pub mod run;
 pub mod selection;
 mod settings;

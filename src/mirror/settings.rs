@@ -1,24 +1,32 @@
-//! Gives mirrors the settings of their topics in the source.
+//! Gives mirrors and groups the settings that they have in the source.
 //!
 //! The values in effect are copied, and not only the topic's own. For example, a topic that follows the
 //! source's default of 90 days would otherwise lose most of its records to ketcd's default after the
 //! promotion.
+//!
+//! The two settings that protect acknowledged records are only ever made stricter, so a mirror is as safe as
+//! both its source and the target's defaults.
 
 use std::collections::BTreeMap;
 
+use ketcd_base::types::mirror::MirrorMark;
 use ketcd_client::requests::configs::{self, ConfigValue, Resource};
+use ketcd_client::requests::replicas::MIN_IN_SYNC;
 use ketcd_config::registry::TOPIC_KEYS;
 use ketcd_config::{ConfigSource, value};
 use ketcd_operations::prelude::*;
+use ketcd_protocol::messages::consumer_group::ConsumerGroupDescribe;
 
-use crate::clusters::{Clusters, at_source};
+use crate::clusters::{Clusters, Mirror, at_source};
+
+const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
 
 /// The beginnings of the settings that depend on the brokers of a cluster: replication and tiered storage.
 const NOT_COPIED: [&str; 6] = [
     "follower.replication.",
     "leader.replication.",
-    "min.insync.replicas",
-    "unclean.leader.election.enable",
+    MIN_IN_SYNC,
+    UNCLEAN_ELECTIONS,
     "local.retention.",
     "remote.",
 ];
@@ -32,25 +40,30 @@ pub struct SourceSettings {
 impl SourceSettings {
     /// Reads the settings of each topic.
     pub async fn read(source: &mut Cluster, topics: &[&str]) -> Outcome<BTreeMap<String, Outcome<Self>>> {
-        let described = describe(source, topics).await.map_err(at_source)?;
+        let described = describe(source, topics, Resource::Topic).await.map_err(at_source)?;
         let wrap = |values: Outcome<_>| values.map(|values| Self { values }).map_err(at_source);
         Ok(described.into_iter().map(|(topic, values)| (topic, wrap(values))).collect())
     }
 
     /// Returns `delete.retention.ms` if the source compacts the topic.
     pub fn tombstone_retention_ms(&self) -> Option<i64> {
-        let text = |key| self.values.iter().find(|one| one.key == key)?.value.as_deref();
+        let text = |key| text_of(&self.values, key);
         if !text("cleanup.policy")?.contains("compact") {
             return None;
         }
         text("delete.retention.ms")?.parse().ok()
     }
 
-    /// Returns the settings that a mirror needs, if the values `current` are in effect for it. These are the
-    /// values that differ, and the topic's own values, which a later change of the target's defaults must not
-    /// affect.
-    pub fn needed_beside(&self, current: &[ConfigValue]) -> Vec<(String, String)> {
-        let mut needed = Vec::new();
+    /// Returns the settings that a mirror with this many `replicas` needs, if the values `current` are in
+    /// effect for it. These are the values that differ, and the topic's own values, which a later change of
+    /// the target's defaults must not affect.
+    pub fn needed_beside(
+        &self,
+        current: &[ConfigValue],
+        replicas: usize,
+        mark: &MirrorMark,
+    ) -> Vec<(String, String)> {
+        let mut needed = self.stricter_than(current, replicas);
         for (one, text) in self.copied().filter(|(one, text)| refusal(&one.key, text).is_none()) {
             let is_in_effect = current.iter().find(|now| now.key == one.key).is_some_and(|now| {
                 let is_kept = one.source != ConfigSource::Topic || now.source == ConfigSource::Topic;
@@ -59,6 +72,24 @@ impl SourceSettings {
             if !is_in_effect {
                 needed.push((one.key.clone(), text.to_owned()));
             }
+        }
+        needed.retain(|(key, _)| !mark.own_settings.contains(key));
+        needed
+    }
+
+    /// Returns the settings that make a mirror as safe as its source, as far as its `replicas` allow.
+    fn stricter_than(&self, current: &[ConfigValue], replicas: usize) -> Vec<(String, String)> {
+        let mut needed = Vec::new();
+        let wanted = configs::number(&self.values, MIN_IN_SYNC).unwrap_or(1).min(replicas);
+        let present = configs::number(current, MIN_IN_SYNC).unwrap_or(1);
+        let is_own = current.iter().any(|it| it.key == MIN_IN_SYNC && it.source == ConfigSource::Topic);
+        if wanted > present || (wanted == present && wanted > 1 && !is_own) {
+            needed.push((MIN_IN_SYNC.to_owned(), wanted.to_string()));
+        }
+
+        let allows_unclean = |values| text_of(values, UNCLEAN_ELECTIONS) == Some("true");
+        if allows_unclean(current) && !allows_unclean(&self.values) {
+            needed.push((UNCLEAN_ELECTIONS.to_owned(), false.to_string()));
         }
         needed
     }
@@ -81,6 +112,10 @@ impl SourceSettings {
     }
 }
 
+fn text_of<'a>(values: &'a [ConfigValue], key: &str) -> Option<&'a str> {
+    values.iter().find(|one| one.key == key)?.value.as_deref()
+}
+
 fn refusal(name: &str, text: &str) -> Option<String> {
     value::parse(TOPIC_KEYS.get(name)?, text).err()
 }
@@ -94,33 +129,81 @@ fn is_same(name: &str, one: &str, other: &str) -> bool {
 /// could not be copied to `problems`.
 pub async fn copy(
     clusters: &mut Clusters,
-    topics: &[&str],
+    mirrors: &[&Mirror],
     problems: &mut Vec<Error>,
 ) -> Outcome<BTreeMap<String, SourceSettings>> {
-    let mut current = describe(&mut clusters.target, topics).await?;
+    let topics: Vec<&str> = mirrors.iter().map(|mirror| mirror.name.as_str()).collect();
+    let mut current = describe(&mut clusters.target, &topics, Resource::Topic).await?;
+    let mut at_source = SourceSettings::read(&mut clusters.source, &topics).await?;
     let mut read = BTreeMap::new();
-    for (topic, settings) in SourceSettings::read(&mut clusters.source, topics).await? {
+    for Mirror { name, mark, topic } in mirrors {
+        let Some(settings) = at_source.remove(name) else { continue };
         let copied = async {
-            let settings = read.entry(topic.clone()).or_insert(settings?);
-            let needed = settings.needed_beside(&current.remove(&topic).transpose()?.unwrap_or_default());
-            if needed.is_empty() {
-                return Ok(());
-            }
-            let changes = needed.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
-            clusters.target.alter_configs(&Resource::Topic(topic), changes).await
+            let settings = read.entry(name.clone()).or_insert(settings?);
+            let replicas = topic.partitions.iter().map(|it| it.replica_nodes.len()).min().unwrap_or(1);
+            let current = current.remove(name).transpose()?.unwrap_or_default();
+            let needed = settings.needed_beside(&current, replicas, mark);
+            set(&mut clusters.target, &Resource::Topic(name.clone()), &needed).await
         };
         problems.extend(copied.await.err());
     }
     Ok(read)
 }
 
+/// Gives `groups` the settings of their own that they have at the source, as far as ketcd knows them. It
+/// copies as much as it can, and returns the first error.
+pub async fn copy_of_groups(clusters: &mut Clusters, groups: &[&str]) -> Outcome {
+    // The settings of groups came with KIP-848.
+    if !clusters.source.first.serves::<ConsumerGroupDescribe>() {
+        return Ok(());
+    }
+
+    let mut first_error = None;
+    for (group, values) in describe(&mut clusters.source, groups, Resource::Group).await.map_err(at_source)? {
+        let copied = match values {
+            // Kafka 3.7 to 3.9 has a preview of that protocol, without settings.
+            Err(error) if error.is(ErrorCode::InvalidRequest) => Ok(()),
+            Err(error) => Err(at_source(error)),
+            Ok(values) => copy_of_group(&mut clusters.target, Resource::Group(group), values).await,
+        };
+        first_error = first_error.or(copied.err());
+    }
+    first_error.map_or(Ok(()), |error| {
+        Err(Error { cause: format!("the settings of groups cannot be copied: {}", error.cause), ..error })
+    })
+}
+
+async fn copy_of_group(target: &mut Cluster, group: Resource, at_source: Vec<ConfigValue>) -> Outcome {
+    let own =
+        at_source.into_iter().filter(|it| it.source == ConfigSource::Group && group.key(&it.key).is_some());
+    let mut needed: Vec<_> = own.filter_map(|it| Some((it.key, it.value?))).collect();
+    if needed.is_empty() {
+        return Ok(());
+    }
+
+    let mut current = target.describe_configs(&group).await?;
+    current.retain(|it| it.source == ConfigSource::Group);
+    needed.retain(|(key, value)| text_of(&current, key) != Some(value));
+    set(target, &group, &needed).await
+}
+
+async fn set(target: &mut Cluster, resource: &Resource, values: &[(String, String)]) -> Outcome {
+    if values.is_empty() {
+        return Ok(());
+    }
+    target
+        .alter_configs(resource, values.iter().map(|(key, value)| (key.as_str(), Some(value.as_str()))))
+        .await
+}
+
 async fn describe(
     cluster: &mut Cluster,
-    topics: &[&str],
+    names: &[&str],
+    resource: fn(String) -> Resource,
 ) -> Outcome<BTreeMap<String, Outcome<Vec<ConfigValue>>>> {
-    let resources: Vec<_> = topics.iter().map(|topic| Resource::Topic((*topic).to_owned())).collect();
+    let resources: Vec<_> = names.iter().map(|name| resource((*name).to_owned())).collect();
     let described = configs::describe_each(&mut cluster.first, &resources, None).await?;
-    Ok(described.into_iter().map(|(topic, values)| (topic, values.map_err(Error::from))).collect())
+    Ok(described.into_iter().map(|(name, values)| (name, values.map_err(Error::from))).collect())
 }
 
 #[cfg(test)]
@@ -155,16 +238,34 @@ mod tests {
             ("segment.ms", "604800000", ConfigSource::Default),
             ("cleanup.policy", "delete", ConfigSource::Default),
         ]);
-        let needed: Vec<_> = source.needed_beside(&current).into_iter().map(|(key, _)| key).collect();
-        assert_eq!(needed, ["retention.ms", "cleanup.policy"]);
-        assert_eq!(source.needed_beside(&source.values), []);
+        let needed = |mark| source.needed_beside(&current, 1, &mark).into_iter().map(|(key, _)| key);
+        assert!(needed(MirrorMark::default()).eq(["retention.ms", "cleanup.policy"]));
+        let own_settings = ["retention.ms".to_owned()].into();
+        assert!(needed(MirrorMark { own_settings, ..MirrorMark::default() }).eq(["cleanup.policy"]));
+        assert_eq!(source.needed_beside(&source.values, 3, &MirrorMark::default()), []);
+    }
+
+    #[test]
+    fn mirror_is_as_safe_as_its_source_and_the_defaults_as_far_as_its_replicas_allow() {
+        let needed = |key, at_source, default, replicas| {
+            let source = SourceSettings { values: values(&[(key, at_source, ConfigSource::Default)]) };
+            let current = values(&[(key, default, ConfigSource::Default)]);
+            source.stricter_than(&current, replicas).pop().map(|(_, value)| value).unwrap_or_default()
+        };
+        let cases =
+            [("2", "1", 3), ("2", "2", 3), ("3", "1", 2), ("2", "1", 1), ("1", "2", 3), ("2", "3", 3)];
+        let min_in_sync =
+            cases.map(|(at_source, default, replicas)| needed(MIN_IN_SYNC, at_source, default, replicas));
+        assert_eq!(min_in_sync, ["2", "2", "2", "", "", ""]);
+        assert_eq!(needed(UNCLEAN_ELECTIONS, "false", "true", 3), "false");
+        assert_eq!(needed(UNCLEAN_ELECTIONS, "true", "false", 3), "");
     }
 
     #[test]
     fn value_that_ketcd_refuses_is_left_out_with_a_warning() {
         let source =
             SourceSettings { values: values(&[("compression.type", "brotli", ConfigSource::Topic)]) };
-        assert_eq!(source.needed_beside(&[]), []);
+        assert_eq!(source.needed_beside(&[], 1, &MirrorMark::default()), []);
         assert!(source.warnings("t").next().unwrap().cause.contains("compression.type=brotli is not copied"));
     }
 }

@@ -6,12 +6,16 @@ use std::ops::Range;
 
 use futures_util::future::LocalBoxFuture;
 use ketcd_base::types::Millis;
-use ketcd_base::types::mirror::Stop;
+use ketcd_base::types::mirror::{PAUSE_CAUSE, Stop};
 use ketcd_operations::client::offsets::ByPartition;
 use ketcd_operations::prelude::*;
 
-use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, loss, never_mirrored};
+use crate::clusters::{
+    Clusters, Mirror, Original, SourceTopics, TargetTopics, loss, never_mirrored, no_longer_mirrored,
+};
+use crate::groups::{self, Ends};
 use crate::inspect::{Inspection, extents, inspect};
+use crate::late;
 use crate::verdict::Verdict;
 
 /// The state of a partition, from the best to the worst. A mirror has the state of its worst partition.
@@ -37,6 +41,8 @@ pub struct MirrorStatus {
     /// The mirror has at least the records that the source had at this time.
     pub synced_ms: Millis,
     pub partitions: Vec<PartitionStatus>,
+    /// The groups that have committed offsets for the mirror in the target.
+    pub groups_with_own_offsets: Vec<String>,
     /// What a person should read, with the repairs.
     #[serde(skip)]
     pub problems: Vec<Error>,
@@ -64,27 +70,42 @@ pub struct PartitionStatus {
 #[derive(Debug)]
 pub struct Status {
     pub mirrors: Vec<MirrorStatus>,
-    /// Warnings about the source's topics that have no mirror. They are given only with the status of all
-    /// mirrors.
+    /// Warnings about the source's topics that have no mirror, or that have got records after a promotion.
+    /// They are given only with the status of all mirrors.
     pub uncopied: Vec<Error>,
 }
 
 /// Returns the status of the mirrors with these `names`, or of all mirrors, as far as the target knows it.
 pub fn of_target<'a>(target: &'a mut Cluster, names: &'a [String]) -> LocalBoxFuture<'a, Outcome<Status>> {
     Box::pin(async move {
-        let mirrors = chosen_topics(target, names).await?.mirrors;
-        let mirrors = without_source(target, &mirrors).await.into_iter().zip(&mirrors).map(summary).collect();
-        Ok(Status { mirrors, uncopied: Vec::new() })
+        let mirrors = TargetTopics::mirrors(target, names).await?.mirrors;
+        let partitions = without_source(target, &mirrors).await;
+        let mut statuses: Vec<_> = partitions.into_iter().zip(&mirrors).map(summary).collect();
+        note_own_offsets(target, &mut statuses).await;
+        Ok(Status { mirrors: statuses, uncopied: Vec::new() })
     })
 }
 
 /// Returns the status of the mirrors with these `names`, or of all mirrors, compared with their source.
 pub fn of_both<'a>(clusters: &'a mut Clusters, names: &'a [String]) -> LocalBoxFuture<'a, Outcome<Status>> {
     Box::pin(async move {
-        let target = chosen_topics(&mut clusters.target, names).await?;
+        let target = if names.is_empty() {
+            TargetTopics::mirrors(&mut clusters.target, names).await?
+        } else {
+            TargetTopics::named(&mut clusters.target, names).await?
+        };
         let source = SourceTopics::read(&mut clusters.source).await?;
-        let uncopied = if names.is_empty() { uncopied(&source, &target) } else { Vec::new() };
-        Ok(Status { mirrors: compare(clusters, &source, &target.mirrors).await, uncopied })
+        let mut warnings = late::records_at_source(clusters, &source, &target.promoted).await?;
+        if names.is_empty() {
+            warnings.extend(uncopied(&source, &target));
+        } else if let Some(name) = target.promoted.first() {
+            let details = warnings.into_iter().map(|warning| warning.cause).collect();
+            return Err(Error { details, ..no_longer_mirrored(name) });
+        }
+
+        let mut mirrors = compare(clusters, &source, &target.mirrors).await;
+        note_own_offsets(&mut clusters.target, &mut mirrors).await;
+        Ok(Status { mirrors, uncopied: warnings })
     })
 }
 
@@ -115,22 +136,27 @@ pub(crate) async fn compare(
     known.into_iter().zip(mirrors).map(status).collect()
 }
 
-async fn chosen_topics(target: &mut Cluster, names: &[String]) -> Outcome<TargetTopics> {
-    if names.is_empty() {
-        let all = TargetTopics::read(target, &|_| true).await?;
-        // The user sees these topics, but not whether they are mirrors.
-        for error in all.unknown.values() {
-            let _ = target.gaps.note::<()>(Err(error.clone()));
-        }
-        return Ok(all);
+/// Adds a warning to each mirror for which groups have offsets of their own in the target. A user who may not
+/// list the groups gets none.
+async fn note_own_offsets(target: &mut Cluster, statuses: &mut [MirrorStatus]) {
+    let partitions = statuses.iter().flat_map(|status| {
+        status.partitions.iter().map(|it| ((status.topic.clone(), it.partition), it.mirror_end.unwrap_or(0)))
+    });
+    let ends: Ends = partitions.collect();
+    if ends.is_empty() {
+        return;
     }
 
-    let named = TargetTopics::named(target, names).await?;
-    match named.promoted.first() {
-        Some(name) => {
-            Err(Error::failure(format!("topic {name:?} is no longer a mirror, because it was promoted")))
-        }
-        None => Ok(named),
+    let mut own = groups::with_own_offsets(target, &ends).await.unwrap_or_default();
+    for status in statuses {
+        status.groups_with_own_offsets = own.remove(&status.topic).unwrap_or_default();
+        let topic = &status.topic;
+        status.problems.extend(status.groups_with_own_offsets.iter().map(|group| {
+            Error::failure(format!(
+                "{topic}: group {group:?} has committed offsets in the target, which do not follow the source"
+            ))
+            .help(format!("unless the group has moved: ketcd group delete {group} --topic {topic}"))
+        }));
     }
 }
 
@@ -209,10 +235,11 @@ fn align(partitions: &mut Vec<PartitionStatus>, mirror: &Mirror, of_source: usiz
     }
 }
 
-fn summary((partitions, mirror): (Vec<PartitionStatus>, &Mirror)) -> MirrorStatus {
+fn summary((mut partitions, mirror): (Vec<PartitionStatus>, &Mirror)) -> MirrorStatus {
     let name = &mirror.name;
     let stops = partitions.iter().filter_map(|status| Some((status.partition, status.stop?)));
-    let mut problems = crate::clusters::stops(name, stops);
+    let mut problems = Vec::from_iter(mirror.pause());
+    problems.extend(crate::clusters::stops(name, stops));
     for status in &partitions {
         problems.extend(status.lost.iter().map(|offsets| loss(name, status.partition, offsets)));
     }
@@ -227,6 +254,12 @@ fn summary((partitions, mirror): (Vec<PartitionStatus>, &Mirror)) -> MirrorStatu
         ));
     }
 
+    if mirror.mark.is_paused {
+        for status in &mut partitions {
+            status.state = State::Stopped;
+            status.problem = Some(PAUSE_CAUSE.to_owned());
+        }
+    }
     MirrorStatus {
         topic: name.clone(),
         source_cluster_id: mirror.mark.source_cluster_id.clone(),
@@ -234,6 +267,7 @@ fn summary((partitions, mirror): (Vec<PartitionStatus>, &Mirror)) -> MirrorStatu
         lag: partitions.iter().map(|status| status.lag).sum(),
         synced_ms: mirror.mark.synced_ms,
         partitions,
+        groups_with_own_offsets: Vec::new(),
         problems,
     }
 }

@@ -89,13 +89,7 @@ pub fn judge(mark: &MirrorMark, partition: i32, mirror: Extent, source: Extent, 
     }
 
     let lost = mirror.end.max(mark.first_offset(partition))..source.start;
-    if lost.is_empty() {
-        Verdict::Continue
-    } else if mirror.has_open_transaction() {
-        stop(StopCause::MarkerMayBeLost, source.start)
-    } else {
-        Verdict::Lost(lost)
-    }
+    if lost.is_empty() { Verdict::Continue } else { Verdict::Lost(lost) }
 }
 
 /// Whether an earlier stop still applies. The source may since have deleted or compacted the evidence of a
@@ -103,29 +97,16 @@ pub fn judge(mark: &MirrorMark, partition: i32, mirror: Extent, source: Extent, 
 fn still_holds(stop: &Stop, last: LastBatch) -> bool {
     match stop.cause {
         StopCause::Recreated | StopCause::Truncated | StopCause::Diverged => last != LastBatch::Same,
-        StopCause::MarkerMayBeLost | StopCause::TombstonesMayBeLost => true,
+        StopCause::TombstonesMayBeLost => true,
         // The next attempt shows whether the cause is gone.
-        StopCause::Unreadable | StopCause::TooLarge => false,
+        StopCause::MarkerMayBeLost | StopCause::Unreadable | StopCause::TooLarge => false,
     }
 }
 
 #[cfg(test)]
 mod tests {
-    use std::collections::BTreeMap;
-
     use super::*;
     use crate::batches::tests::header;
-
-    fn mark() -> MirrorMark {
-        MirrorMark {
-            source_cluster_id: "source".to_owned(),
-            source_topic_id: None,
-            first_offsets: Vec::new(),
-            synced_ms: 0,
-            lost: BTreeMap::new(),
-            stopped: BTreeMap::new(),
-        }
-    }
 
     fn extent(offsets: Range<i64>) -> Extent {
         Extent { start: offsets.start, stable: offsets.end, end: offsets.end }
@@ -137,7 +118,7 @@ mod tests {
 
     #[test]
     fn source_that_ends_earlier_or_has_another_last_batch_stops_the_copy() {
-        let judged = |source, last| judge(&mark(), 0, extent(0..10), extent(source), last);
+        let judged = |source, last| judge(&MirrorMark::default(), 0, extent(0..10), extent(source), last);
         assert_eq!(judged(0..10, LastBatch::Same), Verdict::Continue);
         assert_eq!(cause(judged(0..9, LastBatch::Unknown)), Some(StopCause::Truncated));
         assert_eq!(cause(judged(0..20, LastBatch::Differs(8))), Some(StopCause::Diverged));
@@ -146,27 +127,19 @@ mod tests {
     #[test]
     fn stop_after_a_truncation_ends_only_with_the_same_last_batch() {
         let stop = Stop { cause: StopCause::Truncated, mirror_end: 10, source_offset: 5 };
-        let mark = MirrorMark { stopped: [(0, stop)].into(), ..mark() };
+        let mark = MirrorMark { stopped: [(0, stop)].into(), ..MirrorMark::default() };
         assert_eq!(judge(&mark, 0, extent(0..10), extent(15..20), LastBatch::Unknown), Verdict::Stop(stop));
         assert_eq!(judge(&mark, 0, extent(0..10), extent(0..20), LastBatch::Same), Verdict::Continue);
     }
 
     #[test]
     fn only_records_that_the_source_had_since_the_creation_of_the_mirror_are_lost() {
-        let mark = MirrorMark { first_offsets: vec![100], ..mark() };
+        let mark = MirrorMark { first_offsets: vec![100], ..MirrorMark::default() };
         let judged =
             |partition, start| judge(&mark, partition, extent(0..0), extent(start..200), LastBatch::Unknown);
         assert_eq!(judged(0, 100), Verdict::Continue);
         assert_eq!(judged(0, 150), Verdict::Lost(100..150));
         assert_eq!(judged(1, 100), Verdict::Lost(0..100));
-    }
-
-    #[test]
-    fn lost_records_stop_a_mirror_with_an_open_transaction() {
-        let mirror = Extent { start: 0, stable: 5, end: 10 };
-        let judged = |start| judge(&mark(), 0, mirror, extent(start..20), LastBatch::Unknown);
-        assert_eq!(judged(10), Verdict::Continue);
-        assert_eq!(cause(judged(11)), Some(StopCause::MarkerMayBeLost));
     }
 
     #[test]

@@ -49,6 +49,8 @@ pub struct Error {
     pub remedies: Vec<String>,
     /// The user has been told already, so only the kind matters.
     pub is_reported: bool,
+    /// No broker could be connected to, and nothing shows that a setting of the client is wrong.
+    pub is_outage: bool,
 }
 
 impl Error {
@@ -61,6 +63,7 @@ impl Error {
             place: None,
             remedies: Vec::new(),
             is_reported: false,
+            is_outage: false,
         }
     }
 

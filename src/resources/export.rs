@@ -3,6 +3,7 @@
 use std::collections::BTreeMap;
 
 use ketcd_base::types::quota::{Quota, QuotaEntity, QuotaName};
+use ketcd_client::requests::replicas::MIN_IN_SYNC;
 use ketcd_security::Principal;
 use ketcd_security::authorizer::{ANY, Acl, PatternType, Permission, ResourceType};
 use serde_json::{Number, Value};
@@ -39,6 +40,9 @@ pub fn export(mut present: Current) -> Result<String, String> {
         let [user, client_id, ip] = entity.texts();
         ClientRates { user, client_id, ip, quotas: rates(quotas) }
     });
+    if has_lowest_min_in_sync(&present.broker_configs) {
+        present.broker_configs.remove(MIN_IN_SYNC);
+    }
     let limits = present.limits.iter().filter_map(|(prefix, limits)| Some((prefix.clone(), config(limits)?)));
     let spec = SettingsSpec {
         config: config(&present.broker_configs),
@@ -74,12 +78,20 @@ pub fn left_out(present: &Current) -> Vec<String> {
         ("the unknown quotas", quotas.collect()),
     ];
     let found = found.into_iter().filter(|(_, names)| !names.is_empty());
+    let lowest = has_lowest_min_in_sync(&present.broker_configs)
+        .then(|| format!("the cluster's {MIN_IN_SYNC}=1, which could only lower another cluster's value"));
     let always = "records, offsets and settings of groups, settings of single brokers, which brokers have \
         the replicas, delegation tokens, and owners for --prune";
     found
         .map(|(what, names)| format!("{what} {}", some_of(&names, ", ")))
+        .chain(lowest)
         .chain([always.to_owned()])
         .collect()
+}
+
+/// Kafka 4 stores its default of 1 as a setting of the cluster, although no operator has set it.
+fn has_lowest_min_in_sync(of_cluster: &Configs) -> bool {
+    of_cluster.get(MIN_IN_SYNC).is_some_and(|value| value == "1")
 }
 
 fn topic_spec(topic: &CurrentTopic) -> TopicSpec {

@@ -86,6 +86,7 @@ impl World {
             undo: None,
             mirror: None,
             was_mirror: false,
+            promotion: None,
         });
         let txn = builders::create_topic(keys(), topic_id(), &value, &brokers, 0);
         let now = self.now;

@@ -4,17 +4,16 @@
 //! also stores the few facts that the command cannot read from the logs after a restart. Only the creation
 //! of a topic sets a mark, and the promotion removes it for good.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::ops::Range;
 
 use serde::{Deserialize, Serialize};
 
-use super::{Millis, TopicId};
+use super::{Millis, RestoreId, TopicId};
 
-/// The bit that a mirror sets in each producer id of the source. Both clusters count their ids from 0, and
-/// neither reaches this bit. Without it, a new producer could get the id of a copied producer after the
-/// promotion, and its records would be taken for duplicates.
+/// The bit that a mirror sets in each producer id of the source. No cluster assigns an id with this bit. So
+/// no producer of this cluster has the id of a copied one, whose records would be taken for its own.
 pub const MIRRORED_PRODUCER_BIT: i64 = 1 << 62;
 
 /// The most ranges of lost offsets that a mark stores for one partition. The mark must stay small, although a
@@ -22,7 +21,7 @@ pub const MIRRORED_PRODUCER_BIT: i64 = 1 << 62;
 const LOST_RANGES_MAX: usize = 4;
 
 /// What a cluster stores about one of its mirrors.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct MirrorMark {
     pub source_cluster_id: String,
     /// `None` if the source had no topic ids when the mirror was created.
@@ -34,12 +33,46 @@ pub struct MirrorMark {
     /// The mirror has all records that the source had at this time, in milliseconds since the Unix epoch. At
     /// first, it is the time at which the mirror was created.
     pub synced_ms: Millis,
+    /// The lowest `delete.retention.ms` that the source is known to have had since `synced_ms`, if it has
+    /// compacted the topic. The source's present value may be higher, although a tombstone is gone.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub tombstone_retention_ms: Option<i64>,
+    /// The settings that the operator has given the mirror. They do not follow the source.
+    #[serde(default, skip_serializing_if = "BTreeSet::is_empty")]
+    pub own_settings: BTreeSet<String>,
     /// The offsets that the source deleted before they were copied, by partition and in ascending order.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub lost: BTreeMap<i32, Vec<Range<i64>>>,
     /// The partitions that are no longer copied.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub stopped: BTreeMap<i32, Stop>,
+    /// The last restore of the metadata before the mark was written. The marks of 0.7.0 lack it.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub restore: Option<RestoreId>,
+    /// Whether the mark is older than the last restore, so that the topic may have been promoted since
+    /// (rule M8). Only the reports of brokers have this field.
+    #[serde(default, skip_serializing_if = "std::ops::Not::not")]
+    pub is_paused: bool,
+}
+
+/// What a cluster remembers of a promoted mirror, so that records which reach the source later are noticed.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct Promotion {
+    pub source_cluster_id: String,
+    pub source_topic_id: Option<TopicId>,
+    /// The offset in each partition from which the source's records were not copied.
+    pub ends: Vec<i64>,
+}
+
+/// What has happened to a paused mirror.
+pub const PAUSE_CAUSE: &str = "the metadata was restored, so the topic may have been promoted since";
+
+/// Says what an operator can do about the paused mirror `topic`.
+pub fn pause_repair(topic: &str) -> String {
+    format!(
+        "if it was promoted, run `ketcd mirror promote {topic} --force`; otherwise run `ketcd mirror resume \
+         {topic}`"
+    )
 }
 
 /// Why a partition of a mirror is no longer copied.
@@ -62,7 +95,8 @@ pub enum StopCause {
     Truncated,
     /// The source has other records than the mirror from the offset on, or from an earlier offset.
     Diverged,
-    /// The source has deleted the records before the offset while the mirror had an open transaction.
+    /// The source has deleted the records before the offset. That gap has too few offsets for the markers of
+    /// the mirror's open transactions, and the source's next batches do not show which of them go on.
     MarkerMayBeLost,
     /// The source has compacted its log at the offset, and the mirror was behind for longer than
     /// `delete.retention.ms`.
@@ -77,13 +111,20 @@ pub enum StopCause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MirrorChange {
-    /// Raises [`MirrorMark::synced_ms`].
+    /// Raises [`MirrorMark::synced_ms`], and sets the retention of tombstones that belongs to that time.
     Synced {
         at_ms: Millis,
+        #[serde(default)]
+        tombstone_retention_ms: Option<i64>,
     },
     Lost {
         partition: i32,
         offsets: Range<i64>,
+    },
+    /// Forgets the lost offsets of a partition before `end`, because an operator knows of them.
+    Acknowledged {
+        partition: i32,
+        end: i64,
     },
     Stopped {
         partition: i32,
@@ -92,6 +133,8 @@ pub enum MirrorChange {
     Resumed {
         partition: i32,
     },
+    /// Lets a paused mirror go on.
+    Unpaused,
     /// Removes the mark, so that the topic becomes an ordinary topic.
     Promoted,
 }
@@ -101,9 +144,18 @@ impl MirrorMark {
     /// same effect as applying it once.
     pub fn changed(mut self, change: &MirrorChange) -> Option<Self> {
         match change {
-            MirrorChange::Synced { at_ms } => self.synced_ms = self.synced_ms.max(*at_ms),
+            MirrorChange::Synced { at_ms, tombstone_retention_ms } if *at_ms >= self.synced_ms => {
+                self.synced_ms = *at_ms;
+                self.tombstone_retention_ms = *tombstone_retention_ms;
+            }
+            // The broker writes the present restore into every mark that it changes, which ends a pause.
+            MirrorChange::Synced { .. } | MirrorChange::Unpaused => {}
             MirrorChange::Lost { partition, offsets } => {
                 add_range(self.lost.entry(*partition).or_default(), offsets.clone());
+            }
+            MirrorChange::Acknowledged { partition, end } => {
+                self.lost.entry(*partition).or_default().retain(|offsets| offsets.end > *end);
+                self.lost.retain(|_, ranges| !ranges.is_empty());
             }
             MirrorChange::Stopped { partition, stop } => drop(self.stopped.insert(*partition, *stop)),
             MirrorChange::Resumed { partition } => drop(self.stopped.remove(partition)),
@@ -151,7 +203,9 @@ impl Stop {
             StopCause::Recreated | StopCause::Truncated | StopCause::Diverged => {
                 format!("{copy_again}; {keep}")
             }
-            StopCause::MarkerMayBeLost => copy_again,
+            StopCause::MarkerMayBeLost => {
+                format!("the copy goes on when the source deletes more records; or {copy_again}")
+            }
             StopCause::TombstonesMayBeLost => {
                 format!("{copy_again}; first raise the source's delete.retention.ms if a copy takes longer")
             }
@@ -190,8 +244,8 @@ impl fmt::Display for Stop {
             ),
             StopCause::MarkerMayBeLost => write!(
                 f,
-                "the source deleted the offsets {mirror_end} to {} before they were copied, and they may \
-                 have had the marker of a transaction that is open in the mirror",
+                "the source deleted the offsets {mirror_end} to {} before they were copied, and they are \
+                 too few for the markers of the transactions that are open in the mirror",
                 source_offset - 1
             ),
             StopCause::TombstonesMayBeLost => write!(
@@ -215,14 +269,7 @@ mod tests {
     use super::*;
 
     fn mark_after(changes: impl IntoIterator<Item = MirrorChange>) -> Option<MirrorMark> {
-        let new = MirrorMark {
-            source_cluster_id: "source".to_owned(),
-            source_topic_id: None,
-            first_offsets: Vec::new(),
-            synced_ms: 10,
-            lost: BTreeMap::new(),
-            stopped: BTreeMap::new(),
-        };
+        let new = MirrorMark { synced_ms: 10, ..MirrorMark::default() };
         changes.into_iter().try_fold(new, |mark, change| mark.changed(&change))
     }
 
@@ -244,8 +291,19 @@ mod tests {
 
     #[test]
     fn time_of_the_last_sync_never_goes_back() {
-        let mark = mark_after([30, 20].map(|at_ms| MirrorChange::Synced { at_ms }));
-        assert_eq!(mark.unwrap().synced_ms, 30);
+        let synced = |at_ms| MirrorChange::Synced { at_ms, tombstone_retention_ms: Some(at_ms) };
+        let mark = mark_after([30, 20].map(synced)).unwrap();
+        assert_eq!((mark.synced_ms, mark.tombstone_retention_ms), (30, Some(30)));
+    }
+
+    #[test]
+    fn acknowledgement_keeps_the_losses_that_the_operator_has_not_seen() {
+        let lost = |offsets| MirrorChange::Lost { partition: 0, offsets };
+        let after = |end| {
+            let changes = [lost(0..2), lost(5..9), MirrorChange::Acknowledged { partition: 0, end }];
+            mark_after(changes).unwrap().lost.remove(&0)
+        };
+        assert_eq!([after(7), after(9)], [Some(Vec::from_iter(Some(5..9))), None]);
     }
 
     #[test]

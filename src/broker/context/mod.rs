@@ -178,10 +178,11 @@ impl BrokerContext {
     /// The configuration of a topic's logs under `image`, which also says whether the topic is a mirror.
     pub(crate) fn log_config(&self, image: &ClusterImage, topic: &TopicImage) -> Arc<TopicConfig> {
         let config = self.topic_config(image, &topic.name);
-        if image.mirror(topic.id).is_none() {
+        let is_mirror = image.mirror(topic.id).is_some();
+        if !is_mirror && !image.was_mirror(topic.id) {
             return config;
         }
-        Arc::new(TopicConfig { is_mirror: true, ..Arc::unwrap_or_clone(config) })
+        Arc::new(TopicConfig { is_mirror, has_copied_batches: true, ..Arc::unwrap_or_clone(config) })
     }
 
     /// Returns the settings that elections of a topic use under `image`.

@@ -4,6 +4,7 @@
 mod behind;
 pub(super) mod cold;
 mod fetched;
+mod gaps;
 mod leader_throttle;
 pub(super) mod look_up;
 mod pace;

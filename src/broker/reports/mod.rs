@@ -11,7 +11,7 @@ use std::sync::Arc;
 use ketcd_metadata::image::SelectedTopics;
 use parking_lot::Mutex;
 
-use self::problems::mirrors::has_stopped_partitions;
+use self::problems::mirrors::is_stopped_mirror;
 use self::status::Traffic;
 use super::context::BrokerContext;
 use super::controller::locations::{Selection, shares_node, shares_rack};
@@ -49,7 +49,7 @@ impl Reports {
             replicas,
             sharing_racks: Mutex::new(Selection::new(shares_rack)),
             sharing_nodes: Mutex::new(Selection::new(shares_node)),
-            stopped_mirrors: Mutex::new(SelectedTopics::new(has_stopped_partitions)),
+            stopped_mirrors: Mutex::new(SelectedTopics::new(is_stopped_mirror)),
             traffic: Traffic::default(),
         })
     }

@@ -2,6 +2,7 @@
 
 mod metrics;
 pub mod promote;
+pub mod repair;
 pub mod run;
 pub mod status;
 
@@ -24,6 +25,10 @@ commands! {
         Status(status::StatusArgs) => status::run,
         /// Make mirrors writable, once they have every record of their source
         Promote(promote::PromoteArgs) => promote::run,
+        /// Let mirrors go on that a restore of the metadata has paused
+        Resume(repair::ResumeArgs) => repair::resume,
+        /// End the warnings about offsets that the source has deleted before they were copied
+        Acknowledge(repair::AcknowledgeArgs) => repair::acknowledge,
     }
 }
 

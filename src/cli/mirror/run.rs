@@ -5,6 +5,7 @@ use std::net::SocketAddr;
 use std::time::Duration;
 
 use ketcd_base::types::{Clock, Moment};
+use ketcd_mirror::clusters::Clusters;
 use ketcd_mirror::run::{Event, Progress, RunOptions};
 use ketcd_mirror::selection::Selection;
 
@@ -12,6 +13,8 @@ use super::{GroupArgs, SourceArgs, metrics, print_warning};
 use crate::prelude::*;
 use crate::signals::StopSignals;
 
+/// The pause between two attempts to reach a cluster that is down at the start.
+const CONNECT_PAUSE: Duration = Duration::from_secs(1);
 /// How often the progress is looked at. A terminal gets a line each time that the progress has changed.
 const PROGRESS_PAUSE: Duration = Duration::from_secs(2);
 /// A log gets a line only this often, and when the mirrors catch up or their partitions change.
@@ -26,7 +29,8 @@ from the source. It keeps no state, so you can stop it and start it again at any
 Examples:
   ketcd mirror run --from old-kafka:9092
   ketcd mirror run --from old-kafka:9093 --from-config old.properties --topics 'orders.*'
-  ketcd mirror run --from old-kafka:9092 --exclude-topics 'tmp-.*' --metrics :9645")]
+  ketcd mirror run --from old-kafka:9092 --exclude-topics 'tmp-.*' --metrics :9645
+  ketcd mirror run --from old-kafka:9092 -c remote.storage.enable=true")]
 pub struct RunArgs {
     #[command(flatten)]
     source: SourceArgs,
@@ -41,6 +45,9 @@ pub struct RunArgs {
     /// Replicas of a new mirror [default: as at the source, and at least default.replication.factor]
     #[arg(short, long, value_name = "N", value_parser = clap::value_parser!(i16).range(1..))]
     replication_factor: Option<i16>,
+    /// A setting of new mirrors that does not follow the source (repeatable)
+    #[arg(short = 'c', long = "config", value_name = "KEY=VALUE", value_parser = key_value)]
+    configs: Vec<(String, String)>,
     /// Serve /metrics for Prometheus and /healthz at this address
     #[arg(long, value_name = "HOST:PORT", value_parser = metrics::address)]
     metrics: Option<SocketAddr>,
@@ -54,6 +61,7 @@ pub async fn run(args: RunArgs) -> Outcome {
         topics: Selection::new(&args.topics, &args.exclude_topics)?,
         groups: args.groups.selection()?,
         replication_factor: args.replication_factor,
+        own_settings: args.configs.iter().cloned().collect(),
     };
     let mut signals = StopSignals::new()?;
     tokio::select! {
@@ -67,15 +75,15 @@ pub async fn run(args: RunArgs) -> Outcome {
 
 /// Returns only if the copy cannot begin.
 async fn copy(args: &RunArgs, options: &RunOptions) -> Outcome {
-    let mut for_topics = args.source.connect(&args.connect).await?;
-    for_topics.check_target().await?;
-    let for_groups = args.source.connect(&args.connect).await?;
-
     let progress = Progress::default();
     let server = args.metrics.map(|address| metrics::serve(address, progress.clone())).transpose()?;
     if let Some(server) = &server {
         message!("metrics at http://{}/metrics", server.address());
     }
+
+    let mut for_topics = connect_when_up(args, &progress).await?;
+    for_topics.check_target().await?;
+    let for_groups = connect_when_up(args, &progress).await?;
     message!("ready to copy from {} to {}", for_topics.source.address(), for_topics.target.address());
 
     let tell = |event| match event {
@@ -84,6 +92,23 @@ async fn copy(args: &RunArgs, options: &RunOptions) -> Outcome {
     };
     tokio::join!(ketcd_mirror::run::run(for_topics, for_groups, options, &progress, &tell), show(&progress));
     Ok(())
+}
+
+/// Connects to both clusters, and waits for a cluster that is down.
+async fn connect_when_up(args: &RunArgs, progress: &Progress) -> Outcome<Clusters> {
+    let mut told = String::new();
+    loop {
+        let connected = args.source.connect(&args.connect).await;
+        let outage = connected.as_ref().err().filter(|error| error.is_outage);
+        progress.set_problems("connections", usize::from(outage.is_some()));
+        let Some(error) = outage else { return connected };
+
+        if told != error.cause {
+            told.clone_from(&error.cause);
+            print_warning(&Error { cause: format!("waiting for a cluster: {told}"), ..error.clone() });
+        }
+        tokio::time::sleep(CONNECT_PAUSE).await;
+    }
 }
 
 /// Prints the progress on stderr whenever it has changed.

@@ -1,6 +1,6 @@
 //! `ketcd mirror status`.
 
-use ketcd_mirror::status::{self, MirrorStatus, Status};
+use ketcd_mirror::status::{self, MirrorStatus, State, Status};
 
 use super::{SourceArgs, print_warning};
 use crate::prelude::*;
@@ -9,6 +9,7 @@ use crate::prelude::*;
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
 The lag is known only if the source is named. If you name topics, each partition gets a row.
+The exit code is 1 if a partition is stopped.
 
 Examples:
   ketcd mirror status --from old-kafka:9092
@@ -39,7 +40,10 @@ pub async fn run(args: StatusArgs) -> Outcome {
     {
         message!("add --from HOST:PORT to compare the mirrors with their source");
     }
-    ended
+    ended?;
+
+    let has_stops = statuses.iter().any(|status| status.state == State::Stopped);
+    if has_stops { Err(Error::reported(ErrorKind::Failed)) } else { Ok(()) }
 }
 
 /// Reads the status of mirrors. If the source cannot be asked, the status has what the target knows, and the
@@ -63,7 +67,11 @@ pub(super) async fn read(
     }
 
     let mut cluster = connect(target).await?;
-    let known = status::of_target(&mut cluster, topics).await?;
+    // The first error says more, for example of a topic that was promoted.
+    let known = status::of_target(&mut cluster, topics).await.map_err(|error| match &ended {
+        Err(first) if first.cause == error.cause => first.clone(),
+        _ => error,
+    })?;
     Ok((known, ended.and(cluster.gaps.check())))
 }
 

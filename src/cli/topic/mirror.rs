@@ -9,16 +9,19 @@ use crate::prelude::*;
 /// The cell of the column MIRROR OF. Scripts get only the id of the source's cluster.
 pub(super) fn cell(mirror: &DescribedMirror, format: Format) -> String {
     let source = &mirror.source_cluster_id;
-    if mirror.stopped.is_empty() || format == Format::Plain {
-        return source.clone();
+    match mirror.stopped.len() {
+        _ if format == Format::Plain => source.clone(),
+        _ if mirror.paused => format!("{source} (paused)"),
+        0 => source.clone(),
+        stopped => format!("{source} ({stopped} stopped)"),
     }
-    format!("{source} ({} stopped)", mirror.stopped.len())
 }
 
 /// The line that names the source.
 pub(super) fn source(mirror: &DescribedMirror) -> String {
     let topic = mirror.source_topic_id.map(|id| format!(", topic id {id}")).unwrap_or_default();
-    format!("read-only mirror of cluster {}{topic}", mirror.source_cluster_id)
+    let pause = if mirror.paused { "; paused after a restore: see ketcd mirror status" } else { "" };
+    format!("read-only mirror of cluster {}{topic}{pause}", mirror.source_cluster_id)
 }
 
 /// The lost offsets and the stopped partitions, each after an empty line. They are lines and not tables,

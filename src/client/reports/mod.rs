@@ -40,7 +40,7 @@ mod repairs;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
-use ketcd_base::types::mirror::MirrorMark;
+use ketcd_base::types::mirror::{MirrorMark, Promotion};
 use ketcd_base::types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Millis, Offset, RestoreId, TopicId, TopicName, TopicPartition,
 };
@@ -97,6 +97,8 @@ pub const TIERS: Report<Vec<TierReport>> = Report::new("ketcd.tiers");
 pub const MIRROR: Report<Option<MirrorMark>> = Report::new("ketcd.mirror");
 /// Whether a topic was a mirror, and has been promoted.
 pub const PROMOTED: Report<bool> = Report::new("ketcd.mirror.promoted");
+/// Where the source of a promoted topic ended at the promotion, if that is known.
+pub const PROMOTION: Report<Option<Promotion>> = Report::new("ketcd.mirror.promotion");
 /// The values of a topic's [`WRITER_SETTING_KEYS`], for a user who may write to it.
 pub const WRITER_SETTINGS: Report<BTreeMap<String, String>> = Report::new("ketcd.writer.settings");
 /// The settings that decide whether a topic accepts a record, and whether it deletes the record at once.

@@ -135,6 +135,8 @@ keys! {
             |flush| flush.includes("ack");
         /// Whether the topic is a mirror. No key sets this: the broker takes it from the topic's mark.
         is_mirror: bool;
+        /// Whether the topic is a mirror or was one. No key sets this either.
+        has_copied_batches: bool;
     }
 }
 

@@ -8,6 +8,7 @@ use ketcd_base::types::{MaybeFuture, Offset};
 use ketcd_broker::context::partitions::Topic;
 use ketcd_broker::errors::{ApiError, of_append};
 use ketcd_log::{AppendError, AppendInfo, AppendOptions, Origin};
+use ketcd_metadata::MarkError;
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::produce::CopiedFrom;
 use ketcd_protocol::records::batch;
@@ -80,6 +81,9 @@ impl Appender<'_> {
             let error = AppendError::NotMirror { topic: topic.name.clone() };
             return Err(ApiError::new(of_append(&error), error));
         };
+        if image.is_paused_mirror(topic.id) {
+            return Err(MarkError::Paused(topic.name.clone()).into());
+        }
         if mark.source_topic_id != source.topic_id {
             let message = format!("topic {} is the mirror of a topic with another id", topic.name);
             return Err(ApiError::new(ErrorCode::PolicyViolation, message));

@@ -243,7 +243,8 @@ impl Log {
         self.submit(|writing| writing.open().map(|open| open.writer.producers.describe()))
     }
 
-    pub(super) fn config_ref(&self) -> arc_swap::Guard<Arc<TopicConfig>> {
+    /// Borrows the topic's configuration, which is cheaper than [`Log::config`]. Do not keep the result.
+    pub fn config_ref(&self) -> arc_swap::Guard<Arc<TopicConfig>> {
         self.config.load()
     }
 

@@ -78,7 +78,7 @@ fn entries(image: &ClusterImage, taken_ms: Millis) -> impl Iterator<Item = Entry
     });
 
     let next = image.producer_ids_next;
-    let producer_ids = (next > 0).then(|| put(Key::ProducerIds, ProducerIdsValue { next }));
+    let producer_ids = (next > 0).then(|| put(Key::ProducerIds, ProducerIdsValue { next, base: None }));
     let cluster = [put(Key::Cluster, cluster(image, taken_ms))].into_iter().chain(producer_ids);
 
     cluster.chain(known).chain(last).chain(configs).chain(acls).chain(topics).chain(names).chain(records)

@@ -235,8 +235,8 @@ impl Backup {
                 self.put(&Key::TopicById(topic.id), value);
             }
         }
-        let next = image.producer_ids_next.max(first_after_rollback(now));
-        self.put(&Key::ProducerIds, ProducerIdsValue { next });
+        let next = image.producer_ids_next.saturating_add(first_after_rollback(now));
+        self.put(&Key::ProducerIds, ProducerIdsValue { next, base: None });
     }
 
     /// Replaces broker epochs, which are revisions of another etcd: a replica has lost data since its epoch

@@ -3,7 +3,7 @@
 use std::ops::Range;
 use std::sync::Arc;
 
-use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Stop};
+use ketcd_base::types::mirror::{MirrorChange, MirrorMark, PAUSE_CAUSE, Promotion, Stop};
 use ketcd_base::types::{TopicId, TopicName};
 
 use super::{CurrentState, Decision};
@@ -27,6 +27,8 @@ pub enum MarkError {
     NoMirror(TopicName),
     #[error("the logs of topic {0} are being compared after a restore of etcd: see ketcd cluster health")]
     BeingRestored(TopicName),
+    #[error("mirror {0} is paused: {PAUSE_CAUSE}")]
+    Paused(TopicName),
     #[error("the mark of the mirror is not valid: {0}")]
     Invalid(String),
     #[error(transparent)]
@@ -36,13 +38,16 @@ pub enum MarkError {
 impl Metadata {
     /// Applies all `changes` to the mark of the topic that has this id and this name. It writes nothing if
     /// the mark stays as it is. Returns the revision of the topic's value once this broker's image has it.
+    ///
+    /// A promotion stores `ends`, unless they are not those of all partitions.
     pub async fn change_mark(
         &self,
         id: TopicId,
         name: TopicName,
         changes: Vec<MirrorChange>,
+        ends: Vec<i64>,
     ) -> Result<i64, MarkError> {
-        self.change(Key::TopicById(id), move |now| change_mark(id, &name, &changes, now)).await
+        self.change(Key::TopicById(id), move |now| change_mark(id, &name, &changes, &ends, now)).await
     }
 }
 
@@ -50,11 +55,19 @@ fn change_mark(
     id: TopicId,
     name: &TopicName,
     changes: &[MirrorChange],
+    ends: &[i64],
     now: &CurrentState<TopicValue>,
 ) -> Result<Decision, MarkError> {
     let record = now.record.clone().filter(|record| !record.value.deleting && record.value.name == *name);
     let mut record = record.ok_or_else(|| MarkError::UnknownTopic { name: name.clone(), id })?;
-    let changed = mark_after(&record.value, changes)?;
+    let ends_pause =
+        |change: &MirrorChange| matches!(change, MirrorChange::Unpaused | MirrorChange::Promoted);
+    if now.image.is_paused_mirror(id) && !changes.iter().any(ends_pause) {
+        return Err(MarkError::Paused(name.clone()));
+    }
+
+    let restore = Some(now.image.position().restore());
+    let changed = mark_after(&record.value, changes)?.map(|mark| MirrorMark { restore, ..mark });
     if changed.as_ref() == record.value.mirror.as_deref() {
         return Ok(Decision::Unchanged);
     }
@@ -66,7 +79,17 @@ fn change_mark(
         return Err(MarkError::BeingRestored(name.clone()));
     }
 
-    record.value.was_mirror = changed.is_none();
+    if let (Some(mark), None) = (&record.value.mirror, &changed) {
+        record.value.promotion = (ends.len() == record.value.assignment.len()).then(|| {
+            let source_cluster_id = mark.source_cluster_id.clone();
+            Arc::new(Promotion {
+                source_cluster_id,
+                source_topic_id: mark.source_topic_id,
+                ends: ends.to_vec(),
+            })
+        });
+        record.value.was_mirror = true;
+    }
     record.value.mirror = changed.map(Arc::new);
     let txn = GuardedTxn::new(format!("change of mirror {name}"));
     Ok(Decision::Write(txn.put(now.bytes(&Key::TopicById(id)), record.encode())))
@@ -84,7 +107,11 @@ pub fn mark_after(topic: &TopicValue, changes: &[MirrorChange]) -> Result<Option
         match change {
             MirrorChange::Lost { partition, offsets } => check_loss(*partition, offsets, partitions)?,
             MirrorChange::Stopped { partition, stop } => check_stop(*partition, stop, partitions)?,
-            MirrorChange::Synced { .. } | MirrorChange::Resumed { .. } | MirrorChange::Promoted => {}
+            MirrorChange::Synced { .. }
+            | MirrorChange::Acknowledged { .. }
+            | MirrorChange::Resumed { .. }
+            | MirrorChange::Unpaused
+            | MirrorChange::Promoted => {}
         }
     }
 

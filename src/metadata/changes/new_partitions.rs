@@ -150,6 +150,7 @@ mod tests {
             undo: None,
             mirror: None,
             was_mirror: false,
+            promotion: None,
         };
 
         let topic = "ASNFZ4mrze_-3LqYdlQyEA".parse().unwrap();

@@ -1,12 +1,16 @@
 //! Producer ids: blocks of 1,000 from one counter in etcd (rule T11). The next block is fetched when half of
 //! the current one is used.
+//!
+//! Each cluster counts from a random *base*. A producer may fail over to a standby cluster without a restart,
+//! and keeps its id then. If the standby gave the same id to another producer, it would take the records of
+//! one of them for duplicates.
 
 use std::collections::VecDeque;
 use std::ops::Range;
 use std::sync::Arc;
 
 use ketcd_base::types::mutation::{Mutation, mutated};
-use ketcd_base::types::{ProducerId, RestoreId};
+use ketcd_base::types::{Millis, ProducerId, RestoreId, random};
 use parking_lot::Mutex;
 use tokio::sync::OwnedMutexGuard;
 
@@ -19,6 +23,12 @@ use crate::txn::GuardedTxn;
 
 /// Ids in one block.
 const BLOCK: i64 = 1_000;
+/// The range of a new base. Kafka's ids stay below it, and programs that read JSON numbers as floating point
+/// are exact up to twice its end.
+const BASES: Range<i64> = 1 << 48..1 << 52;
+
+/// Another broker's jump may lie this much ahead of this broker's, because its clock differs.
+const CLOCKS_DIFFER_MS: Millis = 3_600_000;
 
 /// The producer ids that this broker may assign.
 pub(crate) struct ProducerIds {
@@ -74,9 +84,13 @@ impl ProducerIds {
         }
 
         let restore = context.cell.image().position().restore();
-        let lowest =
-            if context.session.is_after_restore() { first_after_rollback(context.clock.now_ms()) } else { 0 };
-        let ids = take_block(context, lowest.max(self.state_file.state().producer_ids_end)).await?;
+        let bounds = Bounds {
+            seen_end: self.state_file.state().producer_ids_end,
+            new_base: BASES.start + random::below((BASES.end - BASES.start).unsigned_abs()).cast_signed(),
+            is_after_restore: context.session.is_after_restore(),
+            now_ms: context.clock.now_ms(),
+        };
+        let ids = take_block(context, bounds).await?;
 
         let end = ids.end;
         self.blocks.lock().push_back(Block { ids, restore });
@@ -87,18 +101,46 @@ impl ProducerIds {
     }
 }
 
-/// Takes the next block from etcd, starting at `first` or above. A block whose response was lost is never
-/// used.
-async fn take_block(context: &EtcdContext, first: i64) -> Result<Range<i64>, MetadataError> {
+/// What decides where the next block begins, besides the counter.
+#[derive(Debug, Clone, Copy)]
+struct Bounds {
+    /// This broker has seen the ids before this one in use.
+    seen_end: i64,
+    /// The base for a counter that has none.
+    new_base: i64,
+    is_after_restore: bool,
+    now_ms: Millis,
+}
+
+impl Bounds {
+    /// Returns the next block, and the value of the counter after it. `None` if no id is left.
+    ///
+    /// The jump after a rollback counts from the base, so it passes the ids in use only if these are near the
+    /// base. A counter that has left its base behind therefore gets a new one.
+    fn next_block(self, counter: &ProducerIdsValue) -> Option<(Range<i64>, ProducerIdsValue)> {
+        let base = counter.base.unwrap_or_else(|| self.new_base.max(counter.next));
+        let jump = base.checked_add(first_after_rollback(self.now_ms))?;
+        let first = if self.is_after_restore { jump } else { base };
+        let ids = next_block(counter.next, first.max(self.seen_end))?;
+
+        let is_far = ids.start > jump.saturating_add(first_after_rollback(CLOCKS_DIFFER_MS));
+        let value = ProducerIdsValue { next: ids.end, base: Some(if is_far { ids.start } else { base }) };
+        Some((ids, value))
+    }
+}
+
+/// Takes the next block from etcd. A block whose response was lost is never used.
+async fn take_block(context: &EtcdContext, bounds: Bounds) -> Result<Range<i64>, MetadataError> {
     let mut taken = 0..0;
     let decide = |now: &CurrentState<ProducerIdsValue>| {
-        let record = now.record.clone().unwrap_or_else(|| Record::new(ProducerIdsValue { next: 0 }));
+        let record = now.record.clone().unwrap_or_else(|| Record::new(ProducerIdsValue::default()));
         let what = "block of producer ids";
-        taken = next_block(record.value.next, first).ok_or_else(|| MetadataError::Invalid {
+        let (ids, value) = bounds.next_block(&record.value).ok_or_else(|| MetadataError::Invalid {
             what: what.to_owned(),
             why: "producer ids are exhausted".to_owned(),
         })?;
-        let value = record.with(ProducerIdsValue { next: taken.end }).encode();
+        taken = ids;
+        let value = record.with(value).encode();
         Ok(Decision::Reserve(GuardedTxn::new(what).put(now.bytes(&Key::ProducerIds), value)))
     };
     context.change::<_, MetadataError>(&Key::ProducerIds, decide).await?;
@@ -110,6 +152,33 @@ mod tests {
     use super::*;
 
     const RESTORE: RestoreId = RestoreId::new(0, 0);
+
+    const NOW_MS: Millis = 1_800_000_000_000;
+    const USUAL: Bounds = Bounds { seen_end: 0, new_base: 1 << 50, is_after_restore: false, now_ms: NOW_MS };
+
+    #[test]
+    fn base_only_raises_the_counter_and_is_chosen_once() {
+        let first = |next, base| USUAL.next_block(&ProducerIdsValue { next, base }).unwrap().0.start;
+        assert_eq!([first(0, None), first(7_000, None), first(1 << 51, None)], [1 << 50, 1 << 50, 1 << 51]);
+        assert_eq!(first((1 << 49) + BLOCK, Some(1 << 49)), (1 << 49) + BLOCK);
+    }
+
+    #[test]
+    fn rollback_jumps_over_the_ids_since_the_backup_wherever_the_counter_was() {
+        // With `seen_end`, a broker has brought along the ids of a life that etcd has forgotten.
+        for seen_end in [0, 1 << 51] {
+            let (used, backup) =
+                Bounds { seen_end, ..USUAL }.next_block(&ProducerIdsValue::default()).unwrap();
+            let restored = |now_ms, counter| {
+                Bounds { is_after_restore: true, now_ms, ..USUAL }.next_block(counter).unwrap()
+            };
+
+            let (once, counter) = restored(NOW_MS + 1_000, &backup);
+            assert!(once.start > used.end + 1_000_000_000, "{once:?}");
+            assert_eq!(restored(NOW_MS + 999, &counter).0.start, once.end);
+            assert!(restored(NOW_MS + 2_000, &backup).0.start > once.end + BLOCK);
+        }
+    }
 
     #[test]
     fn block_from_before_a_restore_is_not_used() {

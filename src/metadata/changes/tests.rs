@@ -31,6 +31,7 @@ fn topic(deleting: bool) -> TopicValue {
         undo: None,
         mirror: None,
         was_mirror: false,
+        promotion: None,
     }
 }
 

@@ -156,6 +156,7 @@ impl Metadata {
             undo: None,
             mirror: None,
             was_mirror: false,
+            promotion: None,
         });
         let key = Key::TopicById(topic);
         self.change(key.clone(), move |now: &CurrentState<TopicValue>| match now.record {
@@ -243,6 +244,7 @@ impl NewTopic {
             Ok(new) => new,
             Err(missing) => return wait_for_broker(missing, now),
         };
+        let deleted = now.image.topic_values.get(&self.id);
         let value = Record::new(TopicValue {
             name: self.name.clone(),
             created_ms,
@@ -253,7 +255,8 @@ impl NewTopic {
             remaining: Vec::new(),
             undo: None,
             mirror: self.mirror.clone(),
-            was_mirror: false,
+            was_mirror: deleted.is_some_and(|deleted| deleted.was_mirror),
+            promotion: deleted.and_then(|deleted| deleted.promotion.clone()),
         });
 
         let mut txn =

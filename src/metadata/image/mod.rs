@@ -228,6 +228,26 @@ impl ClusterImage {
         self.topic_values.get(&topic)?.mirror.as_deref()
     }
 
+    /// Whether a topic was a mirror, and has been promoted.
+    pub fn was_mirror(&self, topic: TopicId) -> bool {
+        self.topic_values.get(&topic).is_some_and(|value| value.was_mirror)
+    }
+
+    /// Whether a topic is a mirror whose mark is older than the last restore of the metadata (rule M8).
+    pub fn is_paused_mirror(&self, id: TopicId) -> bool {
+        let Some((mark, topic)) = self.mirror(id).zip(self.topics.get(&id)) else { return false };
+        match mark.restore {
+            // A move to another etcd loses no change, and leaves no restored revision.
+            Some(restore) => self.restored_revision != 0 && restore != self.position().restore(),
+            None => topic.mod_revision <= self.restored_revision,
+        }
+    }
+
+    /// Whether a topic is a mirror that takes records and offsets from its source.
+    pub fn takes_copies(&self, topic: TopicId) -> bool {
+        self.mirror(topic).is_some() && !self.is_paused_mirror(topic)
+    }
+
     /// All mirrors with their marks, including deleted mirrors that can come back.
     pub fn mirrors(&self) -> impl Iterator<Item = (&TopicValue, &MirrorMark)> {
         let kept = self.topic_values.values().filter(|topic| !topic.deleting || topic.undo.is_some());

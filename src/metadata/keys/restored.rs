@@ -63,8 +63,8 @@ pub struct HeldValue {
 /// [`super::ClusterValue::restored_revision`] while the metadata of a cluster is being replaced.
 pub const UNFINISHED: i64 = i64::MAX;
 
-/// The lowest id after an accepted rollback of etcd. It grows with the time by 100,000 a second, so it is
-/// above all ids that were assigned since any earlier backup.
+/// The lowest id after an accepted rollback of etcd, counted from the base of the ids. It grows with the time
+/// by 100,000 a second, so it is above all ids that were assigned since any earlier backup.
 pub const fn first_after_rollback(now_ms: Millis) -> i64 {
     now_ms.saturating_mul(100)
 }

@@ -180,6 +180,7 @@ pub(crate) mod tests {
             undo: None,
             mirror: None,
             was_mirror: false,
+            promotion: None,
         })
     }
 

@@ -61,7 +61,9 @@ pub fn import(
         import.leave_out(format!("{} delegation tokens", metadata.tokens.len()), "clients must get new ones");
     }
     if metadata.producer_ids_next > 0 {
-        import.backup.put(&Key::ProducerIds, ProducerIdsValue { next: metadata.producer_ids_next });
+        import
+            .backup
+            .put(&Key::ProducerIds, ProducerIdsValue { next: metadata.producer_ids_next, base: None });
     }
     (import.backup, import.differences)
 }
@@ -99,6 +101,7 @@ impl Import<'_> {
             undo: None,
             mirror: None,
             was_mirror: false,
+            promotion: None,
         };
         self.backup.put(&Key::TopicById(id), value);
         self.backup.put(&Key::TopicByName(name), TopicNameValue { id });

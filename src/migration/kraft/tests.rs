@@ -39,6 +39,7 @@ fn cluster() -> Backup {
         undo: None,
         mirror: None,
         was_mirror: false,
+        promotion: None,
     };
     backup.put(&Key::TopicById(id), topic);
     backup.put(&Key::TopicByName(name.clone()), TopicNameValue { id });

@@ -7,6 +7,7 @@
 use futures_util::future::LocalBoxFuture;
 use ketcd_base::types::mirror::MIRRORED_PRODUCER_BIT;
 use ketcd_operations::client::no_leader;
+use ketcd_operations::client::offsets::{END, Isolation};
 use ketcd_operations::prelude::*;
 use ketcd_operations::txn::open::{OpenTransaction, abort, open_in};
 
@@ -25,7 +26,10 @@ pub fn promote<'a>(
 ) -> LocalBoxFuture<'a, Outcome<Vec<OpenTransaction>>> {
     Box::pin(async move {
         let found = TargetTopics::named(target, topics).await?;
-        remove_marks(target, &found.mirrors).await?;
+        let copies: Vec<_> = found.mirrors.iter().map(|mirror| mirror.topic.clone()).collect();
+        let ends = target.offsets_of(&copies, END, Isolation::ReadUncommitted).await;
+        let ends = ends.into_iter().filter_map(|(partition, end)| Some((partition, end.ok()?)));
+        remove_marks(target, &found.mirrors, &ends.collect()).await?;
         wait_for_leaders(target, topics).await?;
 
         let mut aborted = Vec::new();

@@ -14,14 +14,14 @@ use std::time::Duration;
 use futures_util::future::LocalBoxFuture;
 use ketcd_base::types::Clock;
 use ketcd_base::types::mirror::MirrorChange;
-use ketcd_client::requests::mirrors;
+use ketcd_client::requests::mirrors::{self, MarkChanges};
 use ketcd_operations::client::by_leader;
 use ketcd_operations::client::incomplete::Gaps;
 use ketcd_operations::client::offsets::ByPartition;
 use ketcd_operations::prelude::*;
 
 use self::affected_groups::AffectedGroups;
-use crate::clusters::{Clusters, Mirror, Original, SourceTopics, TargetTopics, at_source};
+use crate::clusters::{Clusters, Mirror, OFFSETS_BYTES_MAX, Original, SourceTopics, TargetTopics, at_source};
 use crate::groups::Ends;
 use crate::inspect::extents;
 use crate::selection::Selection;
@@ -40,9 +40,11 @@ pub struct PromoteOptions {
     pub groups: Selection,
     /// For how long the source's ends and the groups' offsets must not move.
     pub quiet_for: Duration,
+    /// Whether the promotion ends after its checks, and changes nothing.
+    pub is_dry_run: bool,
 }
 
-/// What a promotion has done.
+/// What a promotion has done, or would do.
 #[derive(Debug, Default)]
 pub struct Promotion {
     /// The mirrors as they were just before the promotion.
@@ -55,6 +57,27 @@ pub struct Promotion {
     pub warnings: Vec<Error>,
     /// What is wrong although the topics were promoted.
     pub failure: Option<Error>,
+}
+
+/// Returns the names of the `chosen` topics that are mirrors or were mirrors. With the id of a `source`, it
+/// leaves out the mirrors of other clusters.
+pub async fn chosen_topics(
+    target: &mut Cluster,
+    chosen: &Selection,
+    source: Option<&str>,
+) -> Outcome<Vec<String>> {
+    let mut found = TargetTopics::read(target, &|name| chosen.has(name)).await?;
+    if let Some((_, error)) = found.unknown.pop_first() {
+        return Err(error);
+    }
+
+    found.mirrors.retain(|mirror| source.is_none_or(|id| id == mirror.mark.source_cluster_id));
+    let names: Vec<String> =
+        found.mirrors.into_iter().map(|mirror| mirror.name).chain(found.promoted).collect();
+    if names.is_empty() {
+        return Err(Error::failure("no mirror matches").help("list the mirrors: ketcd mirror status"));
+    }
+    Ok(names)
 }
 
 /// Promotes all of the topics, or none of them if one is not ready. `waiting` gets the lag, if it is known,
@@ -74,13 +97,16 @@ pub fn promote<'a>(
 
         let names: Vec<String> = mirrors.into_iter().map(|mirror| mirror.name).collect();
         let ready = prepare(clusters, &names, options, waiting).await.map_err(nothing_promoted)?;
-        remove_marks(&mut clusters.target, &ready.mirrors).await?;
+        promotion.groups = ready.groups.names();
+        if !options.is_dry_run {
+            promotion.warnings = copy_last_time(clusters, &ready).await.map_err(nothing_promoted)?;
+            remove_marks(&mut clusters.target, &ready.mirrors, &ready.ends).await?;
+            promotion.failure = check_source_stayed(clusters, &names, &ready.ends).await.err();
+        }
 
+        let of_groups = warnings::of_groups(clusters, &options.groups, &promotion.groups, &ready.ends).await;
+        promotion.warnings.extend(of_groups);
         promotion.promoted = ready.statuses;
-        promotion.groups = ready.groups;
-        promotion.failure = check_source_stayed(clusters, &names, &ready.ends).await.err();
-        promotion.warnings =
-            warnings::of_groups(clusters, &options.groups, &promotion.groups, &ready.ends).await;
         Ok(promotion)
     })
 }
@@ -90,7 +116,7 @@ struct Ready {
     mirrors: Vec<Mirror>,
     statuses: Vec<MirrorStatus>,
     ends: Ends,
-    groups: Vec<String>,
+    groups: AffectedGroups,
 }
 
 async fn prepare(
@@ -110,13 +136,23 @@ async fn prepare(
     tokio::time::sleep(quiet_until - clock.moment()).await;
 
     check_unmoved(&ends, &stable_source_ends(&mut clusters.source, names).await?)?;
-    groups.check_unmoved(&AffectedGroups::read(clusters, &options.groups, &ends).await?)?;
+    let later = AffectedGroups::read(clusters, &options.groups, &ends).await?;
+    groups.check_unmoved(&later)?;
+    Ok(Ready { mirrors, statuses, ends, groups: later })
+}
 
+/// Copies the settings and the offsets of groups. Returns warnings: the settings of a group need permissions
+/// that the rest of a promotion does not, so they do not prevent it.
+async fn copy_last_time(clusters: &mut Clusters, ready: &Ready) -> Outcome<Vec<Error>> {
     let mut problems = Vec::new();
-    settings::copy(clusters, &names.iter().map(String::as_str).collect::<Vec<_>>(), &mut problems).await?;
+    settings::copy(clusters, &Vec::from_iter(&ready.mirrors), &mut problems).await?;
     problems.into_iter().next().map_or(Ok(()), Err)?;
-    let groups = groups.copy(&mut clusters.target).await?;
-    Ok(Ready { mirrors, statuses, ends, groups })
+
+    ready.groups.copy(&mut clusters.target, &ready.ends).await?;
+    let names = ready.groups.names();
+    let of_groups =
+        settings::copy_of_groups(clusters, &Vec::from_iter(names.iter().map(String::as_str))).await;
+    Ok(Vec::from_iter(of_groups.err()))
 }
 
 /// Reads the mirrors, and compares them with their source.
@@ -227,17 +263,26 @@ fn check_unmoved(before: &Ends, after: &Ends) -> Outcome {
     Err(at_source(Error::new(ErrorKind::Temporary, cause)).help("stop the topic's producers first"))
 }
 
-/// Removes the marks, and waits until the leaders of the topics accept producers.
-async fn remove_marks(target: &mut Cluster, mirrors: &[Mirror]) -> Outcome {
+/// Removes the marks, and waits until the leaders of the topics accept producers. The topics remember their
+/// `ends`.
+async fn remove_marks(target: &mut Cluster, mirrors: &[Mirror], ends: &Ends) -> Outcome {
+    let promotion = |mirror: &Mirror| {
+        let partitions = ends.range((mirror.name.clone(), 0)..=(mirror.name.clone(), i32::MAX));
+        let mut ends: Vec<i64> = partitions.map(|(_, end)| *end).collect();
+        if words::list(&ends).len() > OFFSETS_BYTES_MAX {
+            ends.clear();
+        }
+        MarkChanges { ends, ..MarkChanges::new(mirror.id(), vec![MirrorChange::Promoted]) }
+    };
+    let marks: Vec<_> = mirrors.iter().map(|mirror| (mirror.name.as_str(), promotion(mirror))).collect();
+
     let unfinished = |error: Error| error.help("some topics may be promoted already; repeat the command");
-    for mirror in mirrors {
-        let removed = retry_with_failover(target.timeout, async || {
-            // This replaces the connection if its broker has gone.
-            target.brokers().await?;
-            mirror.change_mark(target, &[MirrorChange::Promoted]).await
-        });
-        removed.await.map_err(unfinished)?;
-    }
+    let removed = retry_with_failover(target.timeout, async || {
+        // This replaces the connection if its broker has gone.
+        target.brokers().await?;
+        Ok(mirrors::change_marks(&mut target.first, &marks).await?)
+    });
+    removed.await.map_err(unfinished)?;
 
     let names: Vec<String> = mirrors.iter().map(|mirror| mirror.name.clone()).collect();
     wait_for_leaders(target, &names).await.map_err(unfinished)

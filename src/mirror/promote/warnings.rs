@@ -3,39 +3,34 @@
 use ketcd_operations::group::list::list;
 use ketcd_operations::prelude::*;
 
-use super::affected_groups::{is_active, is_assigned};
+use super::affected_groups::are_assigned;
 use crate::clusters::Clusters;
-use crate::groups::{Ends, committed_at_target};
+use crate::groups::{self, Ends, Side, is_active};
 use crate::selection::Selection;
 
 /// Returns the warnings for a promotion of the partitions in `ends`, which has `copied` the offsets of some
-/// of the `chosen` groups. A group that cannot be described causes no warning, because the user may have left
-/// it out for that reason.
+/// of the `chosen` groups. `copied` is sorted. A group that cannot be described causes no warning, because
+/// the user may have left it out for that reason.
 pub async fn of_groups(
     clusters: &mut Clusters,
     chosen: &Selection,
     copied: &[String],
     ends: &Ends,
 ) -> Vec<Error> {
-    let mut warnings = Vec::new();
-    for listed in list(&mut clusters.source).await.unwrap_or_default() {
-        let is_unmoved = listed.kind == "share" || !chosen.has(&listed.group);
-        if is_unmoved
-            && is_active(&listed)
-            && is_assigned(&mut clusters.source, &listed.group, ends).await == Ok(true)
-        {
-            warnings.push(still_at_source(&listed.group));
-        }
-    }
+    let at_source = list(&mut clusters.source).await.unwrap_or_default();
+    let staying: Vec<_> = at_source.iter().filter(|it| is_active(it) && !chosen.has(&it.group)).collect();
+    let mut assigned = are_assigned(&mut clusters.source, &staying, ends).await;
+    assigned.retain(|_, is_assigned| *is_assigned == Ok(true));
+    let mut warnings: Vec<Error> = assigned.keys().map(|group| still_at_source(group)).collect();
 
-    for listed in list(&mut clusters.target).await.unwrap_or_default() {
-        if is_active(&listed) || !chosen.has(&listed.group) || copied.contains(&listed.group) {
-            continue;
-        }
-        let commits = committed_at_target(&mut clusters.target, &listed.group).await.unwrap_or_default();
-        if let Some((topic, _)) = commits.keys().find(|key| ends.contains_key(key)) {
-            warnings.push(only_in_target(&listed.group, topic));
-        }
+    let in_target = list(&mut clusters.target).await.unwrap_or_default();
+    let uncopied = in_target
+        .iter()
+        .filter(|it| !is_active(it) && chosen.has(&it.group) && copied.binary_search(&it.group).is_err());
+    let uncopied: Vec<_> = uncopied.collect();
+    for (group, offsets) in groups::read(&mut clusters.target, Side::Target, &uncopied, ends).await {
+        let first = offsets.unwrap_or_default().pop_first();
+        warnings.extend(first.map(|((topic, _), _)| only_in_target(&group, &topic)));
     }
     warnings
 }

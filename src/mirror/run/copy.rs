@@ -14,6 +14,7 @@ use ketcd_operations::prelude::*;
 
 use super::cursor::Cursor;
 use super::job::{Ending, Job, Route, SharedTopic};
+use crate::batches::Abandoned;
 use crate::clusters::Mirror;
 use crate::inspect::Inspection;
 use crate::verdict::Verdict;
@@ -63,14 +64,18 @@ impl TopicCopy {
 
     /// Returns the change that renews the time in `mark`, if that is due for one of this many `topics`. The
     /// mark of a compacted topic is renewed sooner, because a restart takes its age for time spent behind.
+    /// Another retention of tombstones is written at once.
     pub fn renewal(&self, mark: &MirrorMark, topics: usize) -> Option<MirrorChange> {
         let topics = i64::try_from(topics).unwrap_or(i64::MAX);
         let usual_ms = RENEWAL_PAUSE_MS.max(RENEWAL_PAUSE_PER_TOPIC_MS.saturating_mul(topics));
-        let retention_ms = self.shared.tombstone_retention_ms.lock().unwrap_or(i64::MAX);
-        let pause_ms = (retention_ms / 4).clamp(RENEWAL_PAUSE_MIN_MS, usual_ms);
+        let retention = *self.shared.tombstone_retention.lock();
+        let at_ms = synced_ms(self.jobs().map(|(_, job)| job)).unwrap_or(0).max(mark.synced_ms);
+        let tombstone_retention_ms = retention.since(at_ms);
+        let pause_ms = (tombstone_retention_ms.unwrap_or(i64::MAX) / 4).clamp(RENEWAL_PAUSE_MIN_MS, usual_ms);
 
-        let at_ms = synced_ms(self.jobs().map(|(_, job)| job))?;
-        (at_ms - mark.synced_ms >= pause_ms).then_some(MirrorChange::Synced { at_ms })
+        let is_due =
+            at_ms - mark.synced_ms >= pause_ms || tombstone_retention_ms != mark.tombstone_retention_ms;
+        (is_due && retention.is_known()).then_some(MirrorChange::Synced { at_ms, tombstone_retention_ms })
     }
 
     /// Whether `partition` needs an inspection at the time `now`.
@@ -117,6 +122,7 @@ impl TopicCopy {
         &mut self,
         mirror: &Mirror,
         (partition, inspection): (i32, Inspection),
+        abandoned: Vec<Abandoned>,
         route: Option<Route>,
         now: Moment,
     ) -> Option<Arc<Job>> {
@@ -126,8 +132,8 @@ impl TopicCopy {
             return None;
         };
 
-        let cursor =
-            Cursor::new(inspection.mirror, inspection.source, copy.synced_ms(&inspection, &mirror.mark));
+        let synced_ms = copy.synced_ms(&inspection, &mirror.mark);
+        let cursor = Cursor::new(inspection.mirror, inspection.source, synced_ms, abandoned);
         let job = Arc::new(Job::new(Arc::clone(&self.shared), &mirror.mark, route, cursor));
         copy.job = Some(Arc::clone(&job));
         copy.is_copying = true;

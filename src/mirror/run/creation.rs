@@ -6,7 +6,7 @@ use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{Clock, TopicId};
 use ketcd_client::reports::MIRROR;
 use ketcd_client::requests::configs::ConfigValue;
-use ketcd_client::requests::mirrors::MARK_SETTING;
+use ketcd_client::requests::mirrors::{self, MARK_SETTING};
 use ketcd_client::requests::replicas::Candidate;
 use ketcd_client::requests::topics;
 use ketcd_config::ConfigSource;
@@ -14,13 +14,12 @@ use ketcd_operations::client::no_leader;
 use ketcd_operations::client::offsets::{ByPartition, Isolation, START};
 use ketcd_operations::prelude::*;
 
-use crate::clusters::{Clusters, at_source};
+use super::RunOptions;
+use crate::clusters::{Clusters, OFFSETS_BYTES_MAX, at_source};
 use crate::settings::SourceSettings;
 
 /// The most mirrors that one round creates, so that the first ones are copied while others are created.
 const TOPICS_PER_ROUND: usize = 100;
-/// A new mark travels in one string, and a string in a request has at most 32,767 bytes.
-const FIRST_OFFSETS_BYTES_MAX: usize = 32_000;
 
 /// Creates mirrors for `originals`, which are topics of the cluster `source_cluster_id`. Returns the outcome
 /// for each topic that it has tried. Topics that fail do not count against the limit of a round.
@@ -28,11 +27,11 @@ pub async fn create_mirrors(
     clusters: &mut Clusters,
     source_cluster_id: &str,
     originals: &[MetadataResponseTopic],
-    replication_factor: Option<i16>,
+    options: &RunOptions,
 ) -> Outcome<Vec<(String, Outcome)>> {
     let mut outcomes = Vec::new();
     for originals in originals.chunks(TOPICS_PER_ROUND) {
-        outcomes.extend(create_some(clusters, source_cluster_id, originals, replication_factor).await?);
+        outcomes.extend(create_some(clusters, source_cluster_id, originals, options).await?);
         if outcomes.iter().any(|(_, outcome)| outcome.is_ok()) {
             break;
         }
@@ -44,13 +43,15 @@ async fn create_some(
     clusters: &mut Clusters,
     source_cluster_id: &str,
     originals: &[MetadataResponseTopic],
-    replication_factor: Option<i16>,
+    options: &RunOptions,
 ) -> Outcome<Vec<(String, Outcome)>> {
     let names: Vec<String> = originals.iter().map(name_of).collect();
     let listed: Vec<&str> = names.iter().map(String::as_str).collect();
     let mut settings = SourceSettings::read(&mut clusters.source, &listed).await?;
     let starts = clusters.source.offsets_of(originals, START, Isolation::ReadUncommitted).await;
     let mut defaults = Defaults::of_each(&mut clusters.target, &listed).await?;
+    let marks = mirrors::marks(&mut clusters.source.first, names.clone()).await;
+    let marks = marks.map_err(|error| at_source(error.into()))?;
     let brokers = count_brokers(&mut clusters.target).await;
 
     let mut outcomes = Vec::new();
@@ -58,12 +59,23 @@ async fn create_some(
     for (name, original) in names.into_iter().zip(originals) {
         let Some((settings, defaults)) = settings.remove(&name).zip(defaults.remove(&name)) else { continue };
         let request = defaults.and_then(|defaults| {
-            let mut configs = settings?.needed_beside(&defaults.settings);
-            let mark = new_mark(source_cluster_id, original, &starts)?;
+            if let Some(Ok(Some(mark))) = marks.get(&name) {
+                check_not_copied_back(mark, &clusters.target)?;
+            }
+            let settings = settings?;
+            let mark = MirrorMark {
+                tombstone_retention_ms: settings.tombstone_retention_ms(),
+                own_settings: options.own_settings.keys().cloned().collect(),
+                ..new_mark(source_cluster_id, original, &starts)?
+            };
+
+            let factor = options.replication_factor.unwrap_or_else(|| defaults.factor_for(original, brokers));
+            let replicas = usize::from(factor.unsigned_abs());
+            let mut configs = settings.needed_beside(&defaults.settings, replicas, &mark);
+            configs.extend(options.own_settings.clone());
             configs.push((MARK_SETTING.to_owned(), MIRROR.encode(&Some(mark))));
 
             let partitions = i32::try_from(original.partitions.len()).unwrap_or(i32::MAX);
-            let factor = replication_factor.unwrap_or_else(|| defaults.factor_for(original, brokers));
             Ok(topics::new_topic(&name, partitions, factor, &configs))
         });
         match request {
@@ -75,6 +87,16 @@ async fn create_some(
     let created = topics::create(&mut clusters.target.first, requests, false).await?.topics;
     outcomes.extend(created.iter().map(|result| (result.name.to_string(), check_created(result))));
     Ok(outcomes)
+}
+
+/// Fails if the source's topic with this `mark` is itself a mirror of the target. Its original was deleted
+/// there, and a copy would bring the deleted records back.
+fn check_not_copied_back(mark: &MirrorMark, target: &Cluster) -> Outcome {
+    if target.metadata.cluster_id.as_deref() != Some(&mark.source_cluster_id) {
+        return Ok(());
+    }
+    Err(Error::failure("the source's topic is a mirror of the target, and is not copied back")
+        .help("to get its records back, promote it at the source; otherwise delete it there"))
 }
 
 fn new_mark(
@@ -90,7 +112,7 @@ fn new_mark(
     let mut first_offsets =
         (0..).take(original.partitions.len()).map(start_of).collect::<Outcome<Vec<_>>>()?;
     // Without the list, the records before these offsets are reported as lost, which errs on the safe side.
-    let is_too_long = words::list(&first_offsets).len() > FIRST_OFFSETS_BYTES_MAX;
+    let is_too_long = words::list(&first_offsets).len() > OFFSETS_BYTES_MAX;
     if is_too_long || first_offsets.iter().all(|offset| *offset == 0) {
         first_offsets.clear();
     }
@@ -100,8 +122,7 @@ fn new_mark(
         source_topic_id: TopicId::new(original.topic_id),
         first_offsets,
         synced_ms: Clock::system().now_ms(),
-        lost: BTreeMap::new(),
-        stopped: BTreeMap::new(),
+        ..MirrorMark::default()
     })
 }
 

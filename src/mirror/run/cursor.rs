@@ -6,8 +6,11 @@
 use bytes::Bytes;
 use ketcd_base::types::Millis;
 
-use crate::batches::{Chunk, Position};
+use crate::batches::{Abandoned, Chunk, Position};
 use crate::verdict::Extent;
+
+/// All partitions that are still behind after this many responses with their batches take equal turns.
+const TURNS_BEHIND_MAX: u8 = 8;
 
 #[derive(Debug, Clone)]
 pub struct Cursor {
@@ -25,6 +28,11 @@ pub struct Cursor {
     goal: Option<(Millis, i64)>,
     /// Whether the mirror has a record whose tombstone or marker it could miss.
     has_records: bool,
+    /// Whether the mirror must move its log start before it takes more batches. A later marker may commit a
+    /// transaction that has stayed open, and no consumer may get the records that were given up.
+    awaits_start: bool,
+    /// How many responses with batches have left the partition behind since it was last at the source's end.
+    turns_behind: u8,
 }
 
 /// What the source has answered for the partition.
@@ -38,19 +46,23 @@ pub struct Response {
 }
 
 impl Cursor {
-    /// Begins at the end of a mirror whose mark has the time `synced_ms`.
-    pub fn new(mirror: Extent, source: Extent, synced_ms: Millis) -> Self {
+    /// Begins at the end of a mirror whose mark has the time `synced_ms`. The transactions that are
+    /// `abandoned` get their markers before the first batch.
+    pub fn new(mirror: Extent, source: Extent, synced_ms: Millis, abandoned: Vec<Abandoned>) -> Self {
         // The mirror follows the source's log start, so it keeps none of the records before that.
         let keeps_records = mirror.start.max(source.start) < mirror.end;
+        let awaits_marker = mirror.has_open_transaction() && source.start <= mirror.end;
         Self {
-            position: Position { end: mirror.end, next: mirror.end.max(source.start) },
+            position: Position { end: mirror.end, next: mirror.end.max(source.start), abandoned },
             acknowledged: mirror.end,
             mirror_start: mirror.start,
             source_start: source.start,
             source_end: source.end,
             synced_ms,
             goal: None,
-            has_records: keeps_records || mirror.has_open_transaction(),
+            has_records: keeps_records || awaits_marker,
+            awaits_start: false,
+            turns_behind: u8::from(mirror.end < source.end),
         }
     }
 
@@ -67,7 +79,10 @@ impl Cursor {
         self.goal.get_or_insert((response.asked_ms, response.high_watermark));
 
         let is_late = tombstone_retention_ms.is_some_and(|kept_ms| now_ms - self.synced_ms > kept_ms);
-        let mut chunk = Chunk::of(&response.records, self.position, is_late && self.has_records);
+        self.awaits_start &= self.acknowledged < self.position.end || self.starts_too_early();
+        let records = if self.awaits_start { &Bytes::new() } else { &response.records };
+        let mut chunk = Chunk::of(records, &self.position, is_late && self.has_records);
+        self.awaits_start |= chunk.keeps_transaction;
         if !self.has_records {
             // The copy begins only now.
             self.synced_ms = self.synced_ms.max(response.asked_ms);
@@ -75,10 +90,15 @@ impl Cursor {
         }
         if self.position.next == response.high_watermark {
             // The source has deleted all of its records, so no batch shows where the mirror must continue.
-            chunk.fill_to(self.position.next);
+            chunk.reach_empty_source(self.position.next);
         }
 
-        self.position = Position { end: chunk.end, next: self.position.next.max(chunk.end) };
+        self.position = chunk.position_after(&self.position);
+        if self.position.next >= response.high_watermark {
+            self.turns_behind = 0;
+        } else if !chunk.batches.is_empty() {
+            self.turns_behind = TURNS_BEHIND_MAX.min(self.turns_behind + 1);
+        }
         self.reach_goal();
         chunk
     }
@@ -102,6 +122,12 @@ impl Cursor {
 
     pub const fn has_more_to_fetch(&self) -> bool {
         self.position.next < self.source_end
+    }
+
+    /// Partitions with a lower number come first in a fetch. So a backlog does not delay the partitions that
+    /// are in sync, and a short burst does not make a partition wait for the backlog.
+    pub const fn turns_behind(&self) -> u8 {
+        self.turns_behind
     }
 
     /// The high watermark of the mirror.
@@ -133,14 +159,14 @@ mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::batches::tests::batch;
+    use crate::batches::tests::{abandoned, batch};
 
     const RETENTION_MS: i64 = 1000;
 
     fn cursor(mirror: Range<i64>, source: Range<i64>) -> Cursor {
         let extent =
             |offsets: Range<i64>| Extent { start: offsets.start, stable: offsets.end, end: offsets.end };
-        Cursor::new(extent(mirror), extent(source), 0)
+        Cursor::new(extent(mirror), extent(source), 0, Vec::new())
     }
 
     fn fetch(cursor: &mut Cursor, at_ms: Millis, offsets: Range<i64>, source: Range<i64>) -> Chunk {
@@ -187,6 +213,28 @@ mod tests {
         assert!(cursor.starts_too_early());
         cursor.acknowledge(70, 70);
         assert!(!cursor.starts_too_early());
+    }
+
+    #[test]
+    fn only_batches_that_leave_a_partition_behind_move_it_back_in_the_fetch() {
+        let mut cursor = cursor(0..5, 0..5);
+        let mut turns_after = |offsets, end| {
+            fetch(&mut cursor, 0, offsets, 0..end);
+            cursor.turns_behind()
+        };
+        let turns = [turns_after(0..0, 9), turns_after(5..6, 9), turns_after(6..7, 9), turns_after(7..9, 9)];
+        assert_eq!(turns, [0, 1, 2, 0]);
+    }
+
+    #[test]
+    fn transaction_that_stays_open_gets_no_batch_until_its_earlier_records_are_given_up() {
+        let mirror = Extent { start: 0, stable: 3, end: 5 };
+        let mut cursor = Cursor::new(mirror, Extent { start: 5, stable: 9, end: 9 }, 0, vec![abandoned(7)]);
+        for _ in 0..2 {
+            assert_eq!(fetch(&mut cursor, 0, 5..9, 5..9).end, 5);
+        }
+        cursor.acknowledge(5, 5);
+        assert_eq!(fetch(&mut cursor, 0, 5..9, 5..9).end, 9);
     }
 
     #[test]

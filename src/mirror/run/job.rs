@@ -13,13 +13,13 @@ use ketcd_operations::Error;
 use parking_lot::Mutex;
 
 use super::cursor::Cursor;
+use super::tombstones::TombstoneRetention;
 use crate::fetch::Place;
 
 /// What the jobs of one mirror share.
 #[derive(Debug, Default)]
 pub struct SharedTopic {
-    /// The source's `delete.retention.ms`, if it compacts the topic.
-    pub tombstone_retention_ms: Mutex<Option<i64>>,
+    pub tombstone_retention: Mutex<TombstoneRetention>,
     pub copied_bytes: AtomicU64,
     pub copied_records: AtomicU64,
 }

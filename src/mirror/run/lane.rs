@@ -164,7 +164,7 @@ impl Reader {
             }
             parcels.extend(parcel);
         }
-        // The partitions for which the response had no room come first in the next request.
+        // Among equals, the partitions for which the response had no room come first in the next request.
         self.jobs.extend(served);
 
         self.wait_for_quota(fetched.throttle, !parcels.is_empty()).await;
@@ -194,6 +194,7 @@ impl Reader {
     }
 
     async fn fetch(&mut self, fetch_bytes: i32) -> Result<Fetched, ClientError> {
+        self.jobs.sort_by_cached_key(|job| job.cursor.lock().turns_behind());
         let behind = self.jobs.iter().filter(|job| job.cursor.lock().has_more_to_fetch()).count();
         let share = fetch_bytes / i32::try_from(behind).unwrap_or(i32::MAX).max(1);
         let bytes_max = share.max(PARTITION_BYTES_MIN);
@@ -230,7 +231,8 @@ fn parcel_of(
         high_watermark: data.high_watermark,
     };
     let mut cursor = job.cursor.lock();
-    let chunk = cursor.fetched(&response, *job.topic.tombstone_retention_ms.lock(), now_ms);
+    let tombstone_retention_ms = job.topic.tombstone_retention.lock().since(cursor.synced_ms());
+    let chunk = cursor.fetched(&response, tombstone_retention_ms, now_ms);
     if chunk.batches.is_empty() && chunk.stop.is_none() && !cursor.starts_too_early() {
         return None;
     }

@@ -2,11 +2,12 @@
 //!
 //! Three kinds of tasks share one thread, and each has its own connections, so that a slow one holds up no
 //! other. The [`supervisor`] follows the metadata, a [`lane`] for each broker of the source moves the
-//! batches, and [`follow_groups`] copies committed offsets.
+//! batches, and [`groups`] copies the offsets of groups.
 
 mod copy;
 mod creation;
 mod cursor;
+mod groups;
 mod job;
 mod lane;
 mod lanes;
@@ -14,13 +15,12 @@ mod progress;
 mod reporter;
 mod round;
 mod supervisor;
+mod tombstones;
 
-use std::collections::BTreeSet;
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use futures_util::future::LocalBoxFuture;
-use ketcd_operations::client::incomplete::may_pass;
-use ketcd_operations::prelude::*;
 
 use self::lanes::Lanes;
 pub use self::progress::{Progress, TopicProgress};
@@ -28,12 +28,7 @@ pub use self::reporter::Event;
 use self::reporter::Reporter;
 use self::supervisor::Supervisor;
 use crate::clusters::Clusters;
-use crate::groups;
 use crate::selection::Selection;
-
-/// The pause between two copies of the groups grows with their number, to spare the source's coordinators.
-const GROUPS_PAUSE: Duration = Duration::from_secs(5);
-const GROUPS_PAUSE_PER_GROUP: Duration = Duration::from_millis(10);
 
 /// What is copied.
 #[derive(Debug, Clone)]
@@ -42,6 +37,8 @@ pub struct RunOptions {
     pub groups: Selection,
     /// The number of replicas of a new mirror. `None` follows the source's topic.
     pub replication_factor: Option<i16>,
+    /// The settings that a new mirror gets, whatever the source has.
+    pub own_settings: BTreeMap<String, String>,
 }
 
 /// Copies until the future is dropped, and outlasts outages of both clusters. `for_topics` and `for_groups`
@@ -61,78 +58,9 @@ pub fn run<'a>(
         tokio::join!(
             supervisor.run(),
             running_lanes,
-            follow_groups(for_groups, options, progress, of_groups)
+            groups::follow(for_groups, &options.groups, progress, of_groups)
         );
     })
-}
-
-async fn follow_groups(
-    mut clusters: Clusters,
-    options: &RunOptions,
-    progress: &Progress,
-    mut reporter: Reporter<'_>,
-) {
-    let mut pause = GROUPS_PAUSE;
-    loop {
-        tokio::time::sleep(pause).await;
-        clusters.forget_failures();
-        match copy_groups(&mut clusters, &options.groups, progress).await {
-            Ok((groups, problems)) => {
-                pause = GROUPS_PAUSE + times(GROUPS_PAUSE_PER_GROUP, groups);
-                reporter.finish_round(problems);
-            }
-            Err(error) => {
-                reporter.fail_round(error);
-                clusters.reconnect().await;
-            }
-        }
-    }
-}
-
-/// Raises the offsets of all `chosen` groups. Returns the number of groups, and what has failed.
-async fn copy_groups(
-    clusters: &mut Clusters,
-    chosen: &Selection,
-    progress: &Progress,
-) -> Outcome<(usize, Vec<Error>)> {
-    let ends = progress.ends();
-    if ends.is_empty() {
-        return Ok((0, Vec::new()));
-    }
-    let listed = groups::listed(&mut clusters.source, chosen).await?;
-    let names: BTreeSet<&str> = listed.iter().map(|listed| listed.group.as_str()).collect();
-    clusters.source.keep_coordinators_of(|group| names.contains(group));
-    clusters.target.keep_coordinators_of(|group| names.contains(group));
-    // This also replaces a connection that the target has closed.
-    clusters.target.brokers().await?;
-
-    let mut failures = Vec::new();
-    for group in &names {
-        if let Err(error) = groups::raise(clusters, group, &ends).await {
-            if may_pass(&error) {
-                // A cluster with a gap does not wait for a coordinator again, so the other groups get their
-                // turn.
-                let _ = clusters.source.gaps.note::<()>(Err(error.clone()));
-                let _ = clusters.target.gaps.note::<()>(Err(error.clone()));
-            }
-            failures.push((group, error));
-        }
-    }
-
-    let problem = match failures.first() {
-        Some((first, error)) => {
-            let groups = words::count_with_first(failures.len(), "group", first);
-            let cause = format!("the offsets of {groups} cannot be copied now: {}", error.cause);
-            Some(Error { cause, ..error.clone() })
-        }
-        None => clusters.source.gaps.causes().first().map(|cause| {
-            Error::new(
-                ErrorKind::Temporary,
-                format!("some groups of the source cannot be listed now: {cause}"),
-            )
-        }),
-    };
-    Ok((names.len(), Vec::from_iter(problem)))
 }
 
 fn times(duration: Duration, factor: usize) -> Duration {

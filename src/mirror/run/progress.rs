@@ -110,7 +110,8 @@ impl Progress {
         }
     }
 
-    pub(super) fn set_problems(&self, part: &'static str, count: usize) {
+    /// Sets the number of problems that one `part` of the copy has.
+    pub fn set_problems(&self, part: &'static str, count: usize) {
         self.problems.lock().insert(part, count);
     }
 }

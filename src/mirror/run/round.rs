@@ -18,7 +18,7 @@ type Addresses = BTreeMap<i32, String>;
 pub struct Round {
     pub source: SourceTopics,
     pub source_addresses: Addresses,
-    /// The mirrors whose source has a topic of their name.
+    /// The mirrors whose source has a topic of their name, unless they are paused.
     pub mirrors: Vec<Mirror>,
     /// The route of each partition that has a leader in both clusters.
     pub routes: ByPartition<Route>,
@@ -56,6 +56,9 @@ impl Round {
 
     fn add(&mut self, mirror: Mirror, target_addresses: &Addresses) {
         match self.source.original_of(&mirror) {
+            Original::Found(_) | Original::Recreated if mirror.mark.is_paused => {
+                self.problems.extend(mirror.pause());
+            }
             Original::Found(original) => {
                 self.routes.extend(routes(original, &self.source_addresses, &mirror, target_addresses));
                 self.mirrors.push(mirror);

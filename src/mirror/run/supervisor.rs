@@ -20,9 +20,9 @@ use super::reporter::{Event, Reporter};
 use super::round::Round;
 use super::{RunOptions, creation, times};
 use crate::clusters::{Clusters, Mirror, Original, loss};
-use crate::inspect::{Inspection, inspect};
-use crate::settings;
+use crate::inspect::{Inspection, abandoned_transactions, inspect};
 use crate::verdict::Verdict;
+use crate::{late, settings};
 
 /// The pauses grow with the metadata that is read, to spare a large source.
 const ROUND_PAUSE: Duration = Duration::from_secs(2);
@@ -47,8 +47,8 @@ pub struct Supervisor<'a> {
     /// The missing mirrors whose creation fails. Each round finds the causes again, so they are not kept.
     failing_creations: BTreeMap<String, Failing<()>>,
     thorough_round_at: Moment,
-    /// Why settings could not be copied since the last thorough round began.
-    setting_problems: Vec<Error>,
+    /// The problems that only a thorough round finds again, such as settings that cannot be copied.
+    thorough_problems: Vec<Error>,
 }
 
 impl<'a> Supervisor<'a> {
@@ -70,7 +70,7 @@ impl<'a> Supervisor<'a> {
             promoted: BTreeSet::new(),
             failing_creations: BTreeMap::new(),
             thorough_round_at: Moment::BOOT,
-            setting_problems: Vec::new(),
+            thorough_problems: Vec::new(),
         }
     }
 
@@ -102,8 +102,10 @@ impl<'a> Supervisor<'a> {
         if is_thorough {
             let pause = THOROUGH_PAUSE + times(THOROUGH_PAUSE_PER_TOPIC, round.mirrors.len());
             self.thorough_round_at = self.clock.moment() + pause;
-            self.setting_problems.clear();
+            self.thorough_problems.clear();
             self.recall_shortened(&round).await;
+            let late = late::records_at_source(&mut self.clusters, &round.source, &round.promoted).await?;
+            self.thorough_problems.extend(late);
         }
         self.copy_settings(&round, is_thorough).await?;
 
@@ -132,9 +134,12 @@ impl<'a> Supervisor<'a> {
 
     /// Creates the mirrors that are missing. The next round finds them.
     async fn create_mirrors(&mut self, round: &mut Round) -> Outcome {
-        let factor = self.options.replication_factor;
-        let created =
-            creation::create_mirrors(&mut self.clusters, &round.source.cluster_id, &round.missing, factor);
+        let created = creation::create_mirrors(
+            &mut self.clusters,
+            &round.source.cluster_id,
+            &round.missing,
+            self.options,
+        );
         let outcomes = created.await?;
 
         let now = self.clock.moment();
@@ -204,13 +209,13 @@ impl<'a> Supervisor<'a> {
         let mirrors = round.with_originals().map(|(mirror, _)| mirror);
         let mirrors: Vec<&Mirror> =
             mirrors.filter(|mirror| is_thorough || !self.has_settings(mirror)).collect();
-        let names: Vec<&str> = mirrors.iter().map(|mirror| mirror.name.as_str()).collect();
-        let read = settings::copy(&mut self.clusters, &names, &mut self.setting_problems).await?;
+        let read = settings::copy(&mut self.clusters, &mirrors, &mut self.thorough_problems).await?;
 
         for mirror in mirrors {
             let Some(settings) = read.get(&mirror.name) else { continue };
             let copy = self.copies.entry(mirror.id()).or_default();
-            *copy.shared.tombstone_retention_ms.lock() = settings.tombstone_retention_ms();
+            let kept_ms = settings.tombstone_retention_ms();
+            copy.shared.tombstone_retention.lock().note(kept_ms, self.clock.now_ms(), &mirror.mark);
             copy.setting_warnings = Some(settings.warnings(&mirror.name).collect());
         }
         Ok(())
@@ -264,8 +269,16 @@ impl<'a> Supervisor<'a> {
             let (changes, continuing) = copy.inspected(mirror, &mut inspections, now);
             // ORDER: the mark has a loss before a job fills its gap, which would look like compaction later.
             let changed = change_mark(&mut self.clusters.target, mirror, &changes).await;
+            let abandoned = abandoned_transactions(&mut self.clusters.target, mirror, &continuing).await;
 
             for (partition, inspection) in continuing {
+                let abandoned = match &abandoned {
+                    Ok(abandoned) => abandoned.get(&partition).cloned().unwrap_or_default(),
+                    Err(error) => {
+                        copy.fail(partition, error.clone(), now);
+                        continue;
+                    }
+                };
                 if let Verdict::Lost(offsets) = &inspection.verdict {
                     if let Err(error) = &changed {
                         copy.fail(partition, error.clone(), now);
@@ -274,7 +287,7 @@ impl<'a> Supervisor<'a> {
                     self.reporter.tell(Event::Problem(loss(&mirror.name, partition, offsets)));
                 }
                 let route = round.routes.remove(&(mirror.name.clone(), partition));
-                if let Some(job) = copy.begin(mirror, (partition, inspection), route, now) {
+                if let Some(job) = copy.begin(mirror, (partition, inspection), abandoned, route, now) {
                     self.lanes.start(job);
                 }
             }
@@ -297,7 +310,7 @@ impl<'a> Supervisor<'a> {
     fn report(&mut self, round: Round) {
         let now = self.clock.moment();
         let mut problems = round.problems;
-        problems.extend(self.setting_problems.iter().cloned());
+        problems.extend(self.thorough_problems.iter().cloned());
         let mut published = BTreeMap::new();
         for mirror in round.mirrors {
             let Some(copy) = self.copies.get(&mirror.id()) else { continue };

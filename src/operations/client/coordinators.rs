@@ -58,7 +58,7 @@ impl Cluster {
             });
             if response.is_err() {
                 self.disconnect(coordinator);
-                self.coordinators.remove(&(kind, id.to_owned()));
+                self.forget_coordinator(kind, id);
             }
             response
         })
@@ -141,10 +141,22 @@ impl Cluster {
         self.coordinators.retain(|(_, id), _| kept(id));
     }
 
+    pub(crate) fn known_coordinator(&self, kind: Kind, id: &str) -> Option<i32> {
+        self.coordinators.get(&(kind, id.to_owned())).copied()
+    }
+
+    pub(crate) fn note_coordinator(&mut self, kind: Kind, id: &str, broker: i32) {
+        self.coordinators.insert((kind, id.to_owned()), broker);
+    }
+
+    pub(crate) fn forget_coordinator(&mut self, kind: Kind, id: &str) {
+        self.coordinators.remove(&(kind, id.to_owned()));
+    }
+
     /// The id of the coordinator of `id`, cached or looked up.
     pub async fn coordinator(&mut self, kind: Kind, id: &str) -> Outcome<i32> {
-        if let Some(found) = self.coordinators.get(&(kind, id.to_owned())) {
-            return Ok(*found);
+        if let Some(found) = self.known_coordinator(kind, id) {
+            return Ok(found);
         }
         let version = self.first.version_of::<FindCoordinatorRequest>()?;
         let request = if version >= 4 {
@@ -162,7 +174,7 @@ impl Cluster {
         self.check(format_args!("the coordinator of {} {id:?}", kind.name()), code, &message)?;
         // For the address of the coordinator.
         self.brokers().await?;
-        self.coordinators.insert((kind, id.to_owned()), found);
+        self.note_coordinator(kind, id, found);
         Ok(found)
     }
 

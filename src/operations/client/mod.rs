@@ -493,7 +493,11 @@ async fn connect_to_any(
             Some(Ok(peer)) => return Ok(peer),
             // A refused login says more than the timeout of another host, which comes later.
             Some(Err(failed)) if failed.is_unreachable() && error.kind == ErrorKind::Failed => {}
-            Some(Err(failed)) => error = failed.into(),
+            Some(Err(failed)) => {
+                let is_wrong_port =
+                    matches!(failed, ClientError::LooksLikeTls { .. } | ClientError::LooksLikeHttp { .. });
+                error = Error { is_outage: failed.is_unreachable() && !is_wrong_port, ..failed.into() };
+            }
             None => return without_etcd.ok_or(error),
         }
     }

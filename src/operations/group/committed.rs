@@ -2,11 +2,19 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use ketcd_client::StrBytes;
+use ketcd_protocol::messages::offsets::{MIRROR_TAG, OffsetOrigin};
 
 use super::group_id;
+use super::many::Question;
 use crate::client::coordinators::Kind;
 use crate::prelude::*;
+
+/// The first version of OffsetFetch with several groups.
+const FIRST_VERSION_WITH_GROUPS: i16 = 8;
+/// The most groups in one OffsetFetch request. A group may have thousands of offsets.
+const GROUPS_PER_FETCH: usize = 250;
 
 /// Offsets by topic and partition.
 pub type Offsets<T = i64> = BTreeMap<String, BTreeMap<i32, T>>;
@@ -16,34 +24,40 @@ pub type Offsets<T = i64> = BTreeMap<String, BTreeMap<i32, T>>;
 pub struct Commit {
     pub offset: i64,
     pub metadata: Option<StrBytes>,
+    /// It is known only if [`FetchOptions::wants_origins`] has asked for it.
+    pub origin: OffsetOrigin,
+}
+
+/// How committed offsets are read.
+#[derive(Debug, Clone, Copy, Default)]
+pub struct FetchOptions {
+    /// Whether the error is temporary while an open transaction has offsets for the group (KIP-447).
+    pub requires_stable: bool,
+    /// Whether ketcd should tell where the offsets of mirrors come from.
+    pub wants_origins: bool,
 }
 
 impl From<i64> for Commit {
     fn from(offset: i64) -> Self {
-        Self { offset, metadata: Some(StrBytes::default()) }
+        Self { offset, metadata: Some(StrBytes::default()), origin: OffsetOrigin::Unknown }
     }
 }
 
 pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
-    let offsets_of =
+    let without_metadata =
         |commits: BTreeMap<i32, Commit>| commits.into_iter().map(|(index, it)| (index, it.offset));
-    let topics = commits(cluster, group, false).await?.into_iter();
-    Ok(topics.map(|(topic, commits)| (topic, offsets_of(commits).collect())).collect())
+    let topics = commits(cluster, group, FetchOptions::default()).await?.into_iter();
+    Ok(topics.map(|(topic, commits)| (topic, without_metadata(commits).collect())).collect())
 }
 
-/// Returns the committed offsets with their metadata. With `require_stable`, the error is temporary while an
-/// open transaction has offsets for the group (KIP-447).
-pub async fn commits(cluster: &mut Cluster, group: &str, require_stable: bool) -> Outcome<Offsets<Commit>> {
+/// Returns the committed offsets with their metadata.
+pub async fn commits(cluster: &mut Cluster, group: &str, options: FetchOptions) -> Outcome<Offsets<Commit>> {
     let request = |version| {
-        let request = OffsetFetchRequest::default().with_require_stable(require_stable);
-        if version >= 8 {
-            let all = offset_fetch_request::OffsetFetchRequestGroup::default()
-                .with_group_id(group_id(group))
-                .with_topics(None);
-            request.with_groups(vec![all])
-        } else {
-            request.with_group_id(group_id(group)).with_topics(None)
+        if version >= FIRST_VERSION_WITH_GROUPS {
+            return fetch_request(&[group], options);
         }
+        let request = OffsetFetchRequest::default().with_require_stable(options.requires_stable);
+        request.with_group_id(group_id(group)).with_topics(None)
     };
     let code = |response: &OffsetFetchResponse| {
         response.groups.first().map_or(response.error_code, |it| it.error_code)
@@ -52,23 +66,75 @@ pub async fn commits(cluster: &mut Cluster, group: &str, require_stable: bool) -
     if code(&response) != ErrorCode::GroupIdNotFound.code() {
         cluster.check(format_args!("offsets of group {group:?}"), code(&response), &None)?;
     }
+
     let old = response.topics.iter().flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|p| (&topic.name, p.partition_index, p.committed_offset, &p.metadata, p.error_code))
+        topic.partitions.iter().map(|it| {
+            let commit = Commit { metadata: it.metadata.clone(), ..it.committed_offset.into() };
+            (topic.name.as_str(), it.partition_index, commit, it.error_code)
+        })
     });
-    let new = response.groups.iter().flat_map(|group| &group.topics).flat_map(|topic| {
-        let partitions = topic.partitions.iter();
-        partitions.map(|p| (&topic.name, p.partition_index, p.committed_offset, &p.metadata, p.error_code))
-    });
+    let fetched = old.chain(response.groups.iter().flat_map(fetched_in));
+    offsets_of(fetched).map_err(|error| error.at(cluster.address()))
+}
+
+/// Returns the committed offsets of those `groups` whose coordinators tell them at once, for the `wanted`
+/// topics. Ask about the other groups with [`commits`].
+pub async fn commits_of_many(
+    cluster: &mut Cluster,
+    groups: &[&str],
+    options: FetchOptions,
+    wanted: &dyn Fn(&str) -> bool,
+) -> BTreeMap<String, Offsets<Commit>> {
+    if !cluster.first.version_of::<OffsetFetchRequest>().is_ok_and(|it| it >= FIRST_VERSION_WITH_GROUPS) {
+        return BTreeMap::new();
+    }
+
+    let answer = |group: &offset_fetch_response::OffsetFetchResponseGroup| {
+        let offsets = offsets_of(fetched_in(group).filter(|(topic, ..)| wanted(topic))).ok()?;
+        (group.error_code == 0).then(|| (group.group_id.to_string(), offsets))
+    };
+    let question = Question {
+        groups_max: GROUPS_PER_FETCH,
+        request: &|groups| fetch_request(groups, options),
+        answers: &|_, response| response.groups.iter().filter_map(answer).collect(),
+    };
+    cluster.ask_about_groups(groups, &question).await
+}
+
+fn fetch_request(groups: &[&str], options: FetchOptions) -> OffsetFetchRequest {
+    let all_of = |group: &&str| {
+        let mut all = offset_fetch_request::OffsetFetchRequestGroup::default()
+            .with_group_id(group_id(group))
+            .with_topics(None);
+        all.unknown_tagged_fields
+            .extend(options.wants_origins.then(|| (MIRROR_TAG, Bytes::from_static(&[1]))));
+        all
+    };
+    let request = OffsetFetchRequest::default().with_require_stable(options.requires_stable);
+    request.with_groups(groups.iter().map(all_of).collect())
+}
+
+/// One offset in a response: its topic, its partition, the commit, and the error code.
+type Fetched<'a> = (&'a str, i32, Commit, i16);
+
+fn fetched_in(group: &offset_fetch_response::OffsetFetchResponseGroup) -> impl Iterator<Item = Fetched<'_>> {
+    group.topics.iter().flat_map(|topic| {
+        topic.partitions.iter().map(|it| {
+            let code = it.unknown_tagged_fields.get(&MIRROR_TAG).and_then(|field| field.first());
+            let origin = OffsetOrigin::of_code(code.map_or(0, |code| code.cast_signed()));
+            let commit = Commit { offset: it.committed_offset, metadata: it.metadata.clone(), origin };
+            (topic.name.as_str(), it.partition_index, commit, it.error_code)
+        })
+    })
+}
+
+/// Collects the offsets of one group, and fails if a partition has an error.
+fn offsets_of<'a>(fetched: impl Iterator<Item = Fetched<'a>>) -> Outcome<Offsets<Commit>> {
     let mut offsets = Offsets::new();
-    for (topic, partition, offset, metadata, code) in old.chain(new) {
-        let topic = topic.to_string();
-        cluster.check(format_args!("offset of {topic}-{partition}"), code, &None)?;
-        if offset >= 0 {
-            offsets
-                .entry(topic)
-                .or_default()
-                .insert(partition, Commit { offset, metadata: metadata.clone() });
+    for (topic, partition, commit, code) in fetched {
+        check(format_args!("offset of {topic}-{partition}"), code, None)?;
+        if commit.offset >= 0 {
+            offsets.entry(topic.to_owned()).or_default().insert(partition, commit);
         }
     }
     Ok(offsets)
@@ -103,18 +169,16 @@ pub async fn commit_as(
     group: &str,
     member: &str,
     generation: i32,
-    offsets: &Offsets<impl Into<Commit> + Clone>,
+    offsets: &Offsets,
 ) -> Outcome<OffsetCommitResponse> {
-    let partition = |partition: i32, commit: Commit| {
+    let partition = |(index, offset): (&i32, &i64)| {
         offset_commit_request::OffsetCommitRequestPartition::default()
-            .with_partition_index(partition)
-            .with_committed_offset(commit.offset)
-            .with_committed_metadata(commit.metadata)
+            .with_partition_index(*index)
+            .with_committed_offset(*offset)
     };
     let request = |_| {
         let topics = offsets.iter().map(|(topic, partitions)| {
-            let partitions =
-                partitions.iter().map(|(index, it)| partition(*index, it.clone().into())).collect();
+            let partitions = partitions.iter().map(partition).collect();
             offset_commit_request::OffsetCommitRequestTopic::default()
                 .with_name(topic_name(topic))
                 .with_partitions(partitions)

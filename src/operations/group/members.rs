@@ -9,10 +9,15 @@ use ketcd_protocol::messages::share_group::{DescribedShareGroup, ShareGroupDescr
 use ketcd_security::authorizer::ResourceType;
 
 use super::committed::{Offsets, committed};
+use super::list::ListedGroup;
+use super::many::Question;
 use super::share::start_offsets;
 use super::{assignment, group_id};
 use crate::client::coordinators::Kind;
 use crate::prelude::*;
+
+/// The most groups that one request describes.
+const GROUPS_PER_REQUEST: usize = 250;
 
 /// Partitions by topic name.
 pub type Partitions = BTreeMap<String, Vec<i32>>;
@@ -93,12 +98,76 @@ impl Group {
 
 /// Describes a group, as a consumer group, a classic one or a share group. `None` if it does not exist.
 pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
-    let mut group = describe_any_type(cluster, name).await?;
-    let members = group.iter_mut().flat_map(|group| &mut group.members);
+    let group = describe_any_type(cluster, name).await?;
+    Ok(group.map(|group| without_hidden_topics(cluster, group)))
+}
+
+/// Describes each of the `listed` groups as [`describe`] does, with few requests.
+pub async fn describe_many(
+    cluster: &mut Cluster,
+    listed: &[&ListedGroup],
+) -> BTreeMap<String, Outcome<Option<Group>>> {
+    let named = |kinds: &[&str]| {
+        let is_meant = |it: &&&ListedGroup| kinds.iter().any(|kind| it.kind.eq_ignore_ascii_case(kind));
+        listed.iter().filter(is_meant).map(|it| it.group.as_str()).collect::<Vec<_>>()
+    };
+    // Kafka names the type of a group only since 3.8.
+    let mut found = describe_classic_groups(cluster, &named(&["classic", ""])).await;
+    found.append(&mut describe_consumer_groups(cluster, &named(&["consumer"])).await);
+
+    let mut described = BTreeMap::new();
+    for ListedGroup { group: name, coordinator, .. } in listed {
+        let group = match found.remove(name) {
+            Some(group) => {
+                Ok(Some(without_hidden_topics(cluster, Group { coordinator: Some(*coordinator), ..group })))
+            }
+            None => describe(cluster, name).await,
+        };
+        described.insert(name.clone(), group);
+    }
+    described
+}
+
+/// The groups in the result lack their coordinators.
+async fn describe_classic_groups(cluster: &mut Cluster, names: &[&str]) -> BTreeMap<String, Group> {
+    let question = Question {
+        groups_max: GROUPS_PER_REQUEST,
+        request: &|names| {
+            DescribeGroupsRequest::default().with_groups(names.iter().map(|it| group_id(it)).collect())
+        },
+        answers: &|_, response| {
+            let found = response
+                .groups
+                .into_iter()
+                .filter(|it| it.error_code == 0 && it.group_state.as_str() != "Dead");
+            found.map(|found| (found.group_id.to_string(), of_classic(found, -1))).collect()
+        },
+    };
+    cluster.ask_about_groups(names, &question).await
+}
+
+/// The groups in the result lack their coordinators.
+async fn describe_consumer_groups(cluster: &mut Cluster, names: &[&str]) -> BTreeMap<String, Group> {
+    let question = Question {
+        groups_max: GROUPS_PER_REQUEST,
+        request: &|names| ConsumerGroupDescribe {
+            groups: names.iter().map(|name| (*name).into()).collect(),
+            include_authorized_operations: false,
+        },
+        answers: &|_, response| {
+            let found = response.groups.iter().filter(|found| found.error.is_none());
+            found.map(|found| (found.group.to_string(), of_consumer(found, -1))).collect()
+        },
+    };
+    cluster.ask_about_groups(names, &question).await
+}
+
+fn without_hidden_topics(cluster: &Cluster, mut group: Group) -> Group {
+    let members = group.members.iter_mut();
     for topics in members.flat_map(|member| member.assignment.iter_mut().chain(&mut member.target)) {
         topics.retain(|topic, _| cluster.may_describe(ResourceType::Topic, topic));
     }
-    Ok(group)
+    group
 }
 
 async fn describe_any_type(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {

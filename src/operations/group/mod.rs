@@ -7,6 +7,7 @@ pub mod committed;
 pub mod delete;
 pub mod lag;
 pub mod list;
+pub mod many;
 pub mod members;
 pub mod rebalances;
 pub mod seek;

@@ -45,8 +45,19 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
 
 /// Lets a group without members begin again at `offsets`.
 pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
+    set_start_offsets(cluster, group, offsets, false).await
+}
+
+/// Works like [`alter`], for offsets that come from the source of mirrors. ketcd refuses them for other
+/// topics.
+pub async fn copy(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
+    set_start_offsets(cluster, group, offsets, true).await
+}
+
+async fn set_start_offsets(cluster: &mut Cluster, group: &str, offsets: &Offsets, is_copy: bool) -> Outcome {
     let topics = offsets.iter().map(|(topic, of)| (topic.as_str().into(), of.clone().into_iter().collect()));
-    let request = |_| AlterShareGroupOffsets { group: group.into(), topics: topics.clone().collect() };
+    let request =
+        |_| AlterShareGroupOffsets { group: group.into(), topics: topics.clone().collect(), is_copy };
     let response =
         cluster.call_coordinator(Kind::Group, group, request, |response| response.error.code()).await?;
     check(

@@ -15,6 +15,8 @@ pub struct DescribedMirror {
     pub source_topic_id: Option<TopicId>,
     /// The mirror has all records that the source had at this time.
     pub synced_ms: Millis,
+    /// Whether the copy waits for an operator after a restore of the metadata.
+    pub paused: bool,
     pub lost: Vec<LostOffsets>,
     pub stopped: Vec<StoppedPartition>,
 }
@@ -53,6 +55,7 @@ impl DescribedMirror {
             source_cluster_id: mark.source_cluster_id,
             source_topic_id: mark.source_topic_id,
             synced_ms: mark.synced_ms,
+            paused: mark.is_paused,
             lost: lost.collect(),
             stopped: stopped.collect(),
         }

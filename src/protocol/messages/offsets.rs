@@ -7,8 +7,52 @@ use std::sync::Arc;
 use ketcd_base::types::TopicId;
 
 use super::partition_errors::{PartitionError, PartitionErrors};
-use crate::codec::message::{api, message, with_error};
+use crate::codec::fields::Kind;
+use crate::codec::message::{Wire, api, message, with_error};
+use crate::codec::reader::{DecodeError, Reader};
+use crate::codec::writer::Writer;
 use crate::error::ErrorCode;
+
+/// The tag of the fields that only ketcd has in these messages. They all serve mirrors.
+pub const MIRROR_TAG: i32 = 10_000;
+/// The value of [`CommitPartition::replaces`] in an ordinary commit.
+pub const NO_COPY: i64 = -2;
+
+/// Where a committed offset of a mirror comes from.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[repr(i8)]
+pub enum OffsetOrigin {
+    /// The topic was no mirror at the commit, or the offset comes from 0.7.0 or from a backup.
+    #[default]
+    Unknown = 0,
+    /// A client of this cluster has committed it.
+    Own = 1,
+    /// `ketcd mirror` has copied it from the source.
+    Copied = 2,
+    /// It was copied, and should be copied again so that it does not expire. Only responses have this value.
+    CopiedLongAgo = 3,
+}
+
+impl OffsetOrigin {
+    pub fn of_code(code: i8) -> Self {
+        [Self::Own, Self::Copied, Self::CopiedLongAgo]
+            .into_iter()
+            .find(|it| *it as i8 == code)
+            .unwrap_or_default()
+    }
+}
+
+impl Wire for OffsetOrigin {
+    const KIND: Kind = i8::KIND;
+
+    fn read(reader: &mut Reader<'_>, field: &'static str) -> Result<Self, DecodeError> {
+        i8::read(reader, field).map(Self::of_code)
+    }
+
+    fn write(&self, writer: &mut Writer) {
+        (*self as i8).write(writer);
+    }
+}
 
 message! {
     pub struct OffsetCommit {
@@ -45,6 +89,8 @@ message! {
         pub leader_epoch: i32 [6+] = -1,
         /// The client's metadata.
         pub metadata: Option<Arc<str>>,
+        /// If the offset is a copy from a mirror's source: the offset that it replaces, or -1 for none.
+        pub replaces: i64 [8+, tag 10000] = NO_COPY,
     }
 
     pub struct OffsetCommitResponse {
@@ -80,6 +126,8 @@ message! {
         pub topics: Option<Vec<OffsetFetchTopic>>,
         /// Return UNSTABLE_OFFSET_COMMIT for offsets that a pending transaction may change.
         pub require_stable: bool [none],
+        /// Whether the response should have the origins. Some clients fail at a tag that they do not know.
+        pub wants_origins: bool [8+, tag 10000],
     }
 
     /// The requested partitions of one topic.
@@ -131,6 +179,7 @@ message! {
         pub metadata: Arc<str>,
         /// The error of the partition, such as UNSTABLE_OFFSET_COMMIT.
         pub error: ErrorCode,
+        pub origin: OffsetOrigin [8+, tag 10000],
     }
 
     pub struct OffsetDelete {
@@ -153,6 +202,12 @@ api!(8: OffsetCommit -> OffsetCommitResponse);
 api!(9: OffsetFetchRequest -> OffsetFetchResponse);
 api!(47: OffsetDelete -> OffsetDeleteResponse);
 with_error! { OffsetDeleteResponse }
+
+impl CommitPartition {
+    pub const fn is_copy(&self) -> bool {
+        self.replaces != NO_COPY
+    }
+}
 
 impl OffsetFetchTopic {
     /// The response for a topic whose offsets are refused.

@@ -103,6 +103,8 @@ message! {
     pub struct AlterShareGroupOffsets {
         pub group: Arc<str>,
         pub topics: Vec<(Arc<str>, Vec<NewStart>)>,
+        /// Whether the offsets are copies from the source of mirrors. Only ketcd has this field.
+        pub is_copy: bool [0+, tag 10000],
     }
 
     pub struct AlterShareGroupOffsetsResponse {

@@ -189,7 +189,8 @@ impl Client {
     /// The offset of the partition with the number of the transaction.
     fn offsets(&self) -> OffsetCommit {
         let index = i32::try_from(self.transaction).unwrap();
-        let partition = CommitPartition { index, offset: 1, leader_epoch: 0, metadata: None };
+        let partition =
+            CommitPartition { index, offset: 1, leader_epoch: 0, metadata: None, ..Default::default() };
         OffsetCommit {
             group: GROUP.into(),
             generation: -1,

@@ -153,6 +153,7 @@ async fn altered_offsets_and_a_group_that_is_created_again_begin_anew_although_a
     let alter = AlterShareGroupOffsets {
         group: name.as_str().into(),
         topics: vec![(name.as_str().into(), vec![(0, 1)])],
+        is_copy: false,
     };
     assert_eq!(peer.call(&alter).await.unwrap().error, ErrorCode::None);
     assert_eq!(next.acknowledge(0..3, ACCEPT).await, ErrorCode::InvalidRecordState);
@@ -169,6 +170,7 @@ async fn session_that_stays_open_gets_the_records_again_after_a_seek() {
     let alter = AlterShareGroupOffsets {
         group: name.as_str().into(),
         topics: vec![(name.as_str().into(), vec![(0, 0)])],
+        is_copy: false,
     };
     assert_eq!(peer.call(&alter).await.unwrap().error, ErrorCode::None);
     assert_eq!(member.wait().await, [(0..2, 1)]);

@@ -13,7 +13,7 @@ const MARK: [(&str, &str); 1] =
 async fn promote(broker: &Broker, topic: &str) {
     let described = broker.run(&["topic", "describe", topic, "-o", "json"]).json();
     let topic_id = described[0]["id"].as_str().unwrap().parse().unwrap();
-    let promotion = MarkChanges { topic_id, changes: vec![MirrorChange::Promoted] };
+    let promotion = MarkChanges::new(topic_id, vec![MirrorChange::Promoted]);
     change_mark(&mut broker.peer().await, topic, &promotion).await.unwrap();
 }
 

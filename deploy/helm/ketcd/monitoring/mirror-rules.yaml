@@ -25,7 +25,7 @@ groups:
           summary: "{{ $value }} partitions of the mirror {{ $labels.topic }} are no longer copied"
           description: "`ketcd mirror status` names them, and says what to do."
       - alert: KetcdMirrorLostOffsets
-        # The source deleted records before they were copied, so the mirror lacks them. The alert lasts until the mirror is promoted or deleted.
+        # The source deleted records before they were copied, so the mirror lacks them. The alert lasts until you run `ketcd mirror acknowledge`.
         expr: max by (namespace, job, topic) (ketcd_mirror_lost_offsets) > 0
         labels:
           severity: warning

@@ -39,7 +39,7 @@ pub(super) fn new_mark(
         invalid(format!("{MARK_SETTING} is not the mark of a mirror: {}", reason_of(&error)))
     })?;
     check_new_mark(&mark, partitions).map_err(|error| invalid(error.to_string()))?;
-    Ok(Arc::new(mark))
+    Ok(Arc::new(MirrorMark { restore: Some(image.position().restore()), is_paused: false, ..mark }))
 }
 
 fn reason_of(error: &serde_json::Error) -> String {
@@ -56,7 +56,7 @@ impl Admin {
         validate_only: bool,
         who: &str,
     ) -> Result<(), ApiError> {
-        let MarkChanges { topic_id: id, changes } = serde_json::from_str(json).map_err(|error| {
+        let MarkChanges { topic_id: id, changes, ends } = serde_json::from_str(json).map_err(|error| {
             ApiError::invalid(format!("the changes of the mark cannot be read: {}", reason_of(&error)))
         })?;
 
@@ -72,7 +72,7 @@ impl Admin {
             return Ok(());
         }
 
-        let revision = self.cx.metadata.change_mark(id, name.clone(), changes.clone()).await?;
+        let revision = self.cx.metadata.change_mark(id, name.clone(), changes.clone(), ends).await?;
         let events = image.mirror(id).map(|mark| events(mark, &changes)).unwrap_or_default();
         if !events.is_empty() {
             self.cx.audit(who, format!("changed mirror {name}: {}", summary(&events)), revision);
@@ -105,6 +105,10 @@ fn events(mark: &MirrorMark, changes: &[MirrorChange]) -> Vec<String> {
         MirrorChange::Resumed { partition } if mark.stopped.contains_key(partition) => {
             Some(format!("partition {partition} is copied again"))
         }
+        MirrorChange::Acknowledged { partition, end } if mark.lost.contains_key(partition) => {
+            Some(format!("the loss of offsets before {end} in partition {partition} is acknowledged"))
+        }
+        MirrorChange::Unpaused => Some("it is resumed".to_owned()),
         _ => None,
     };
     changes.iter().filter_map(event).collect()

@@ -197,9 +197,8 @@ fn print_mirrors(restored: &ClusterImage) {
     names.sort_unstable();
     message!("These topics are mirrors in the restored metadata: {}", names.join(", "));
     message!(
-        "If one of them was promoted since, it refuses producers again, and a running ketcd mirror run may \
-         delete its own records. Stop that command before the restore, and afterwards run ketcd mirror \
-         promote TOPIC --force."
+        "They are paused afterwards, because one of them may have been promoted since. Run ketcd mirror \
+         promote TOPIC --force for each that was, and ketcd mirror resume for the others."
     );
 }
 

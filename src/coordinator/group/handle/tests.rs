@@ -37,7 +37,8 @@ fn coordinator(log: &MemoryLog) -> Arc<GroupCoordinator> {
 }
 
 fn commit_of(group: &str, partitions: i32, offset: i64) -> OffsetCommit {
-    let partition = |index| CommitPartition { index, offset, leader_epoch: -1, metadata: None };
+    let partition =
+        |index| CommitPartition { index, offset, leader_epoch: -1, metadata: None, ..Default::default() };
     let partitions = (0..partitions).map(partition).collect();
     let topic = CommitTopic { name: "topic".into(), id: TopicId::ZERO, partitions };
     OffsetCommit { group: group.into(), generation: -1, topics: vec![topic], ..OffsetCommit::default() }

@@ -4,6 +4,7 @@
 //! groups check who may commit; this module limits size and retention and answers fetches.
 
 pub mod backup;
+mod copies;
 mod names;
 mod pending;
 mod table;
@@ -177,11 +178,16 @@ impl Offsets {
         let metadata_max = context.settings.offset_metadata_max_bytes;
         let mut responses = Vec::with_capacity(request.topics.len());
         for topic in &request.topics {
+            let is_of_mirror = context.image.mirror(topic.id).is_some();
             let mut errors = Vec::with_capacity(topic.partitions.len());
             for partition in &topic.partitions {
                 let metadata = partition.metadata.clone().unwrap_or_default();
                 let error = if is_longer(&metadata, metadata_max) {
                     ErrorCode::OffsetMetadataTooLarge
+                } else if partition.is_copy()
+                    && !self.accepts_copy(context.image, &request.group, topic, partition)
+                {
+                    ErrorCode::PolicyViolation
                 } else {
                     check(topic.id, partition.index)
                 };
@@ -196,6 +202,7 @@ impl Offsets {
                     commit_timestamp,
                     expire_timestamp,
                     topic_id: topic.id,
+                    origin: copies::origin_of(partition, is_of_mirror),
                 };
                 let group = request.group.clone();
                 let topic = topic.name.clone();
@@ -259,7 +266,7 @@ impl Offsets {
         }
         let Some(entry) = entry else { return FetchedOffset { index, ..FetchedOffset::default() } };
         let table::StoredOffset { offset, leader_epoch, .. } = *entry;
-        FetchedOffset { index, offset, leader_epoch, metadata: entry.metadata(), error: ErrorCode::None }
+        FetchedOffset { index, offset, leader_epoch, metadata: entry.metadata(), ..FetchedOffset::default() }
     }
 
     /// Deletes offsets of topics without subscribers; returns GROUP_SUBSCRIBED_TO_TOPIC for topics that the

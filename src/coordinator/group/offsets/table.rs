@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ops::{Bound, RangeInclusive};
 
 use ketcd_base::types::{Millis, TopicId};
+use ketcd_protocol::messages::offsets::OffsetOrigin;
 
 use super::names::Names;
 use crate::group::command::Name;
@@ -42,6 +43,7 @@ pub(super) struct StoredOffset {
     pub(super) commit_timestamp: Millis,
     pub(super) leader_epoch: i32,
     pub(super) topic_id: TopicId,
+    pub(super) origin: OffsetOrigin,
     /// Rarely used fields.
     extra: Option<Box<OffsetDetails>>,
 }
@@ -58,7 +60,7 @@ impl StoredOffset {
     }
 
     pub(super) fn value(&self) -> OffsetCommitValue {
-        let Self { offset, commit_timestamp, leader_epoch, topic_id, .. } = *self;
+        let Self { offset, commit_timestamp, leader_epoch, topic_id, origin, .. } = *self;
         let expire_timestamp = self.expire_timestamp().unwrap_or(-1);
         OffsetCommitValue {
             offset,
@@ -67,6 +69,7 @@ impl StoredOffset {
             commit_timestamp,
             topic_id,
             expire_timestamp,
+            origin,
         }
     }
 
@@ -85,6 +88,7 @@ impl From<OffsetCommitValue> for StoredOffset {
             commit_timestamp: value.commit_timestamp,
             leader_epoch: value.leader_epoch,
             topic_id: value.topic_id,
+            origin: value.origin,
             extra: (!plain).then(|| Box::new(extra)),
         }
     }

@@ -112,6 +112,7 @@ fn commit(group: &str, topic: &str, id: TopicId, partitions: &[(i32, i64)]) -> O
         offset: *offset,
         leader_epoch: 4,
         metadata: None,
+        ..Default::default()
     };
     let partitions = partitions.iter().map(partition).collect();
     OffsetCommit {
@@ -341,6 +342,7 @@ fn offsets_of_a_deleted_topic_do_not_count_for_its_successor_before_their_deleti
         commit_timestamp: 0,
         expire_timestamp: -1,
         topic_id: id(1),
+        ..Default::default()
     };
     world.offsets.replay(&group, &topic, 0, Some(value), Some(producer));
     assert_eq!(fetch_by_id(&world.offsets, "g", "t", id(1), 0).error, ErrorCode::UnstableOffsetCommit);

@@ -14,6 +14,7 @@ mod tests;
 use bytes::Bytes;
 use ketcd_base::types::{Millis, TopicId};
 use ketcd_protocol::codec::message::message;
+use ketcd_protocol::messages::offsets::OffsetOrigin;
 
 pub use self::share::*;
 use super::command::{Name, Partitions, Protocol};
@@ -93,6 +94,8 @@ message! {
         /// Kafka skips it, so there the offset expires by
         /// `offsets.retention.minutes`, like an offset without a retention time.
         pub expire_timestamp: Millis [1, 4+, tag 10000] = -1,
+        /// Only ketcd has this tag too, and only in the offsets of mirrors.
+        pub origin: OffsetOrigin [4+, tag 10001],
     }
 
     /// A classic group, written when a generation is stable or the group becomes empty. Version 3.

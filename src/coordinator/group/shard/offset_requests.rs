@@ -21,10 +21,10 @@ pub struct OffsetMove {
 }
 
 impl GroupShard {
-    /// Lists the offsets that `commit` would change.
+    /// Lists the offsets that `commit` would change. Copies from a mirror's source do not count.
     pub fn moves(&self, commit: &OffsetCommit) -> impl Iterator<Item = OffsetMove> {
         let all = commit.topics.iter().flat_map(move |topic| {
-            topic.partitions.iter().map(move |it| OffsetMove {
+            topic.partitions.iter().filter(|it| !it.is_copy()).map(move |it| OffsetMove {
                 topic: topic.name.clone(),
                 partition: it.index,
                 from: self.offsets.committed(&commit.group, &topic.name, it.index),
@@ -118,7 +118,10 @@ impl GroupShard {
             Some(Group::Classic(_) | Group::Share(_)) | None => ErrorCode::None,
         };
         let fetched = || self.offsets.fetch(context.image, request);
-        let topics = if error == ErrorCode::None { fetched() } else { Vec::new() };
+        let mut topics = if error == ErrorCode::None { fetched() } else { Vec::new() };
+        if request.wants_origins {
+            self.offsets.add_origins(context, &request.group, &mut topics);
+        }
         FetchedGroup { group: request.group.clone(), topics, error }
     }
 

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 
-use ketcd_base::types::mirror::MirrorMark;
+use ketcd_base::types::mirror::{MirrorMark, Promotion};
 use ketcd_base::types::mutation::{Mutation, mutated};
 use ketcd_base::types::{
     BrokerEpoch, BrokerId, LeaderEpoch, Location, Millis, Offset, PartitionEpoch, TopicId, TopicName,
@@ -313,6 +313,9 @@ pub struct TopicValue {
     /// The topic was a mirror, and has been promoted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub was_mirror: bool,
+    /// It is `None` also if 0.7.0 has promoted the topic, or if the ends of the partitions were unknown.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub promotion: Option<Arc<Promotion>>,
 }
 
 /// Reads a mark by way of a JSON value. serde buffers the fields of a record that has unknown fields, and
@@ -568,6 +571,9 @@ pub struct AclsValue {
 pub struct ProducerIdsValue {
     /// The first id that is not in any block.
     pub next: i64,
+    /// The random id from which this cluster counts. It is `None` until a broker has taken the next block.
+    #[serde(default, skip_serializing_if = "Option::is_none")]
+    pub base: Option<i64>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

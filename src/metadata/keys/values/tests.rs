@@ -35,6 +35,7 @@ fn topic() -> TopicValue {
         undo: None,
         mirror: None,
         was_mirror: false,
+        promotion: None,
     }
 }
 
@@ -117,7 +118,7 @@ fn values_survive_encoding() {
         partition_epoch: PartitionEpoch(0),
     });
     round_trips(ConfigValue { entries: [("retention.ms".to_owned(), "1".to_owned())].into() });
-    round_trips(ProducerIdsValue { next: 3000 });
+    round_trips(ProducerIdsValue { next: 3000, base: Some(1000) });
     let who = "User:a".to_owned();
     let what = "created topic t".to_owned();
     round_trips(AuditValue { at_ms: 1, broker: BrokerId(2), who, what, revision: 9 });

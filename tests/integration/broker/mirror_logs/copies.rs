@@ -40,12 +40,25 @@ async fn batches_are_stored_unchanged_but_for_the_leader_epoch_whatever_the_sett
 
     copy(&mut peer, &topic, &batches, 0).await;
 
+    // Consumers do not get the batch of the gap.
     let stored = fetch(&mut peer, &topic.name, 0, 0).await.records.unwrap();
-    let stamped = batches.map(|batch| {
+    let mut stamped = batches.map(|batch| {
         let header = BatchHeader { partition_leader_epoch: 0, ..BatchHeader::parse(&batch).unwrap() };
         [&header.to_bytes(), &batch[BATCH_HEADER_BYTES..]].concat()
     });
+    stamped[2].clear();
     assert_eq!(stored, stamped.concat());
+}
+
+#[tokio::test]
+async fn consumer_gets_one_empty_batch_only_if_nothing_else_takes_it_to_the_end() {
+    let mut peer = peer().await;
+    let topic = mirror(&mut peer, &[]).await;
+    copy(&mut peer, &topic, &[record(0, "a"), gap(1..4), gap(4..9)], 0).await;
+    for (from, expected) in [(0, 0..1), (1, 4..9)] {
+        let fetched = headers(&fetch(&mut peer, &topic.name, 0, from).await.records.unwrap());
+        assert_eq!(Vec::from_iter(fetched.iter().map(|it| it.base_offset..it.next_offset())), [expected]);
+    }
 }
 
 #[tokio::test]

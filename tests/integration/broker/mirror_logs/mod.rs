@@ -45,6 +45,7 @@ fn mark() -> String {
         synced_ms: 0,
         lost: BTreeMap::new(),
         stopped: BTreeMap::new(),
+        ..MirrorMark::default()
     };
     serde_json::to_string(&mark).unwrap()
 }
@@ -56,7 +57,7 @@ async fn mirror(peer: &mut BrokerConn, configs: &[(&str, &str)]) -> Topic {
 
 async fn promote(peer: &mut BrokerConn, topic: &Topic) {
     let topic_id = TopicId::new(topic.id).unwrap();
-    let changes = MarkChanges { topic_id, changes: vec![MirrorChange::Promoted] };
+    let changes = MarkChanges::new(topic_id, vec![MirrorChange::Promoted]);
     change_mark(peer, &topic.name, &changes).await.unwrap();
 }
 

@@ -385,8 +385,13 @@ impl RequestBuilder<'_> {
     }
 
     fn offset_commit(&self) -> OffsetCommit {
-        let partition =
-            CommitPartition { index: 0, offset: 2, leader_epoch: 0, metadata: Some("note".into()) };
+        let partition = CommitPartition {
+            index: 0,
+            offset: 2,
+            leader_epoch: 0,
+            metadata: Some("note".into()),
+            ..Default::default()
+        };
         let topic =
             CommitTopic { name: self.name().into(), id: self.topic_id(), partitions: vec![partition] };
         let retention_ms = if self.version <= 4 { 60_000_000 } else { -1 };

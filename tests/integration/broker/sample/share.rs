@@ -83,9 +83,11 @@ pub fn frame(key: i16, v: i16, id: i32, subject: &Subject) -> Bytes {
             let asked = DescribeOffsetsOfGroup { group, topics: Some(vec![(name, vec![0])]) };
             encoded(&DescribeShareGroupOffsets { groups: vec![asked] }, v, id)
         }
-        "AlterShareGroupOffsets" => {
-            encoded(&AlterShareGroupOffsets { group, topics: vec![(name, vec![(0, 1)])] }, v, id)
-        }
+        "AlterShareGroupOffsets" => encoded(
+            &AlterShareGroupOffsets { group, topics: vec![(name, vec![(0, 1)])], is_copy: false },
+            v,
+            id,
+        ),
         _ => encoded(&DeleteShareGroupOffsets { group, topics: vec![NamedTopic { name }] }, v, id),
     }
 }

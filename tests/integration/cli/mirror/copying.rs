@@ -6,10 +6,7 @@ use std::net::TcpStream;
 use harness::{Broker, eventually_blocking};
 use serde_json::json;
 
-use super::{
-    Pair, assert_fails, committed, create_group, open_transaction, records, run, seek, start_copy,
-    wait_for_state, write,
-};
+use super::{Pair, assert_fails, open_transaction, records, run, start_copy, wait_for_state, write};
 
 fn setting(broker: &Broker, key: &str) -> String {
     let described = run(broker, "config describe --topic orders --all -o plain").ok();
@@ -71,21 +68,15 @@ fn new_topics_partitions_and_settings_are_followed_and_other_topics_are_left_alo
 }
 
 #[test]
-fn offsets_of_chosen_groups_are_raised_but_never_lowered() {
+fn own_settings_of_a_new_mirror_do_not_follow_the_source() {
     let pair = Pair::start();
-    write(&pair.source, "orders", "a b c d");
-    for group in ["billing", "search", "test"] {
-        create_group(&pair.source, group);
-    }
-    seek(&pair.source, "billing", 3);
+    let copy = pair.start_copy(&["-c", "segment.ms=1h"]);
+    pair.wait_for_state("in-sync");
+    drop(copy);
 
-    let _copy = pair.start_copy(&["--exclude-groups", "test"]);
-    eventually_blocking("billing is copied", || committed(&pair.target, "billing") == Some(3));
-    seek(&pair.source, "billing", 1);
-    seek(&pair.source, "search", 4);
-    // The groups are copied in the order of their names.
-    eventually_blocking("search is raised", || committed(&pair.target, "search") == Some(4));
-    assert_eq!([committed(&pair.target, "billing"), committed(&pair.target, "test")], [Some(3), None]);
+    run(&pair.source, "topic alter orders -c segment.ms=2h -c retention.ms=-1").ok();
+    pair.mirror("promote orders --quiet-for 0s").ok();
+    assert_eq!(["segment.ms", "retention.ms"].map(|key| setting(&pair.target, key)), ["3600000", "-1"]);
 }
 
 #[test]
@@ -189,7 +180,9 @@ fn mirror_of_another_source_is_not_touched() {
 fn export_without_topics_moves_quotas_and_leaves_the_names_free_for_mirrors() {
     let pair = Pair::start();
     run(&pair.source, "quota set --client-id batch producer_byte_rate=1000").ok();
+    run(&pair.source, "config set min.insync.replicas=1").ok();
     let exported = run(&pair.source, "export --no-topics").ok();
+    assert!(!exported.contains("min.insync.replicas"), "{exported}");
     pair.target.run_with(&["apply", "-f", "-"], &exported).ok();
 
     assert!(run(&pair.target, "quota list").ok().contains("batch"));

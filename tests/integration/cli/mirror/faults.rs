@@ -4,11 +4,13 @@
 use harness::client::named;
 use harness::process::copy_directory;
 use harness::{Broker, block_on, directory, eventually_blocking};
-use ketcd::client::messages::MetadataRequest;
+use ketcd::client::messages::fetch_request::{FetchPartition, FetchTopic};
 use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::messages::{FetchRequest, MetadataRequest};
+use ketcd::protocol::records::batch::split;
 use serde_json::json;
 
-use super::{Pair, assert_fails, open_transaction, records, run, write};
+use super::{Pair, assert_fails, open_transaction, records, run, start_copy, write};
 
 const EAGER_CLEANER: [&str; 2] = ["--set", "log.cleaner.backoff.ms=50"];
 
@@ -114,16 +116,42 @@ fn records_that_expired_before_the_copy_are_named_by_all_three_commands() {
 }
 
 #[test]
-fn expiry_stops_a_mirror_whose_open_transaction_may_have_lost_its_marker() {
-    let pair = Pair::start();
-    open_transaction(&pair.source, "open");
-    pair.copy_once();
-    run(&pair.source, "txn abort open --yes").ok();
-    write(&pair.source, "orders", "a");
-    run(&pair.source, "topic trim orders --partition 0 --before 2 --yes").ok();
+fn deletion_during_open_transactions_lets_the_copy_go_on() {
+    // The gap has the first marker, and then also the second one.
+    for start in [3, 4] {
+        let mut pair = Pair { target: Broker::start_dev(&[]), ..Pair::start() };
+        open_transaction(&pair.source, "first");
+        open_transaction(&pair.source, "second");
+        pair.copy_once();
+        for (id, end) in [("first", 3), ("second", 4)] {
+            run(&pair.source, &format!("txn abort {id} --yes")).ok();
+            eventually_blocking("the marker is written", || {
+                pair.status()["partitions"][0]["source_end"] == end
+            });
+        }
+        write(&pair.source, "orders", "a");
+        run(&pair.source, &format!("topic trim orders --partition 0 --before {start} --yes")).ok();
 
-    pair.start_copy(&[]).wait_for_line(0, "the source deleted the offsets 1 to 1 before they were copied");
-    assert_eq!(records(&pair.target, "orders", ""), "0=open");
+        pair.copy_once();
+        assert_eq!(pair.wait_for_same_records("--read-committed"), "4=a");
+        pair.target.kill();
+        pair.target.start();
+        assert_eq!(pair.wait_for_same_records("--read-committed"), "4=a");
+    }
+}
+
+#[test]
+fn acknowledged_loss_is_no_longer_reported() {
+    let pair = Pair::start();
+    pair.copy_once();
+    write(&pair.source, "orders", "a");
+    run(&pair.source, "topic trim orders --before end --yes").ok();
+    pair.copy_once();
+    assert!(pair.mirror("status").stderr.contains("ketcd mirror acknowledge orders"));
+
+    let acknowledged = run(&pair.target, "mirror acknowledge orders").ok();
+    assert_eq!(acknowledged, "orders-0: acknowledged the loss of the offsets 0 to 0\n");
+    assert_eq!(pair.mirror("status").stderr, "");
 }
 
 /// Lets the source compact `orders` soon after each write, and keep tombstones for this time.
@@ -150,6 +178,77 @@ fn mirror_that_was_behind_for_longer_than_tombstones_are_kept_stops_at_a_gap() {
     overwrite_until_gone(&pair.source, "1=z");
     pair.start_copy(&[]).wait_for_line(0, "may have missed tombstones or markers from offset 1 on");
     assert_eq!(records(&pair.target, "orders", ""), "0=a");
+}
+
+#[test]
+fn raising_the_retention_of_tombstones_after_a_pause_does_not_hide_a_missed_one() {
+    let pair = Pair::with_source(Broker::start_ephemeral(&EAGER_CLEANER));
+    compact_eagerly(&pair.source, 1);
+    write(&pair.source, "orders", "kept:a");
+    pair.copy_once();
+
+    overwrite_until_gone(&pair.source, "1=z");
+    run(&pair.source, "topic alter orders -c delete.retention.ms=1d").ok();
+    pair.start_copy(&[]).wait_for_line(0, "may have missed tombstones or markers from offset 1 on");
+    assert_eq!(pair.mirror("status").code, 1);
+}
+
+/// Returns the number of records in each batch that one fetch of a single byte, or of all, returns.
+fn batches_at(broker: &Broker, offset: i64, max_bytes: i32) -> Vec<i32> {
+    let partition = FetchPartition::default().with_fetch_offset(offset).with_partition_max_bytes(max_bytes);
+    let topic = FetchTopic::default().with_topic(named("orders")).with_partitions(vec![partition]);
+    let request = FetchRequest::default().with_topics(vec![topic]);
+    let mut response = block_on(async { broker.peer().await.call_at(&request, 12).await.unwrap() });
+    let records = response.responses[0].partitions[0].records.take().unwrap_or_default();
+    split(&records).map(|batch| batch.unwrap().0.record_count).collect()
+}
+
+#[test]
+fn consumers_get_no_empty_batch_for_a_gap_also_after_the_promotion_and_an_undelete() {
+    let source = Broker::start_ephemeral(&EAGER_CLEANER);
+    let pair =
+        Pair { target: Broker::start_dev(&["--set", "delete.undo.ms=1h"]), ..Pair::with_source(source) };
+    compact_eagerly(&pair.source, 86_400_000);
+    let produce = |line| pair.source.run_with(&["topic", "produce", "orders", "-k", ":"], line);
+    produce("kept:a").ok();
+    eventually_blocking("the source is compacted", || {
+        produce("again:z").ok();
+        !records(&pair.source, "orders", "").contains(" 1=z")
+    });
+    run(&pair.source, "topic alter orders -c cleanup.policy=delete").ok();
+    pair.copy_once();
+
+    let assert_no_gaps = || {
+        assert!(batches_at(&pair.target, 0, i32::MAX).iter().all(|records| *records == 1));
+        assert_eq!(batches_at(&pair.target, 1, 1), [1]);
+    };
+    assert_no_gaps();
+    pair.mirror("promote orders --quiet-for 0s").ok();
+    assert_no_gaps();
+    run(&pair.target, "topic delete orders --yes").ok();
+    run(&pair.target, "topic undelete orders").ok();
+    eventually_blocking("the topic is back", || !batches_at(&pair.target, 0, 1).is_empty());
+    assert_no_gaps();
+}
+
+#[test]
+fn command_waits_for_a_cluster_that_is_down_at_its_start() {
+    let mut pair = Pair::with_source(Broker::start_dev(&[]));
+    pair.source.stop();
+    let copy = pair.start_copy(&[]);
+    copy.wait_for_line(0, "waiting for a cluster: the source:");
+    pair.source.start();
+    pair.wait_for_state("in-sync");
+}
+
+#[test]
+fn mirror_is_not_copied_back_to_its_source() {
+    let pair = Pair::start();
+    pair.copy_once();
+    run(&pair.source, "topic delete orders --yes").ok();
+
+    start_copy(&pair.target, &pair.source, &[]).wait_for_line(0, "is a mirror of the target");
+    assert!(!run(&pair.source, "topic list -o plain").ok().contains("orders"));
 }
 
 #[test]

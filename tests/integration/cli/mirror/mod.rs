@@ -3,6 +3,7 @@
 
 mod copying;
 mod faults;
+mod groups;
 mod promotion;
 
 use harness::client::begin_transaction;
@@ -45,6 +46,10 @@ impl Pair {
     /// Runs a command of `ketcd mirror` with the source's address.
     fn mirror(&self, words: &str) -> CommandOutput {
         run(&self.target, &format!("mirror {words} --from {}", self.source.bootstrap()))
+    }
+
+    fn status(&self) -> Value {
+        self.mirror("status orders -o json").json()[0].take()
     }
 
     /// Waits until the mirror `orders` has this state, and returns its status.
@@ -108,12 +113,14 @@ fn create_group(broker: &Broker, group: &str) {
     run(broker, &format!("topic consume orders --group {group} --from start -n 1")).ok();
 }
 
+async fn connect(broker: &Broker) -> Cluster {
+    Cluster::connect(Default::default(), vec![broker.bootstrap()], TIMEOUT).await.unwrap()
+}
+
 /// The offset that a group has committed for partition 0 of `orders`.
 fn committed(broker: &Broker, group: &str) -> Option<i64> {
-    let mut offsets = block_on(async {
-        let connected = Cluster::connect(Default::default(), vec![broker.bootstrap()], TIMEOUT).await;
-        committed::committed(&mut connected.unwrap(), group).await.unwrap()
-    });
+    let mut offsets =
+        block_on(async { committed::committed(&mut connect(broker).await, group).await.unwrap() });
     offsets.remove("orders")?.remove(&0)
 }
 

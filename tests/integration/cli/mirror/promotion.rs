@@ -55,6 +55,34 @@ fn running_command_drops_a_promoted_topic_and_goes_on_with_the_others() {
     write(&pair.source, "orders", "b");
     assert_eq!(pair.wait_for_same_records(""), "0=b");
     assert_eq!(records(&pair.target, "payments", ""), "0=a");
+
+    let late = "the source has records that were not copied: payments-0 from offset 1 on";
+    copy.wait_for_line(0, late);
+    assert!(pair.mirror("status").stderr.contains(late));
+    assert_fails(pair.mirror("status payments"), late);
+}
+
+#[test]
+fn patterns_choose_the_mirrors_and_a_dry_run_changes_nothing() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    write(&pair.source, "payments", "a");
+    create_group(&pair.source, "billing");
+    let copy = pair.start_copy(&["--exclude-groups", ".*"]);
+    pair.wait_for_state("in-sync");
+    super::wait_for_state(&pair.source, &pair.target, "payments", "in-sync");
+    drop(copy);
+
+    let tried = pair.mirror("promote --all --dry-run --quiet-for 0s").ok();
+    assert!(tried.ends_with("orders: would be promoted\npayments: would be promoted\n"), "{tried}");
+    assert!(run(&pair.target, "mirror promote --all --force --dry-run").ok().contains("orders: would be"));
+    assert!(is_mirror(&pair) && committed(&pair.target, "billing").is_none());
+
+    assert_fails(pair.mirror("promote --topics none"), "no mirror matches");
+    pair.mirror("promote --topics pay.* --quiet-for 0s").ok();
+    assert!(is_mirror(&pair));
+    let rest = run(&pair.target, "mirror promote --all --force --yes").ok();
+    assert!(rest.ends_with("payments: already promoted\norders: promoted; it is writable\n"), "{rest}");
 }
 
 #[test]
@@ -81,7 +109,7 @@ fn promotion_is_refused_while_the_source_moves_or_has_an_open_transaction() {
 }
 
 #[test]
-fn promotion_is_refused_while_a_group_has_members_or_is_ahead_in_the_target() {
+fn promotion_is_refused_while_a_group_has_members_or_own_offsets_in_the_target() {
     let pair = Pair::start();
     write(&pair.source, "orders", "first second");
     pair.copy_once();
@@ -193,4 +221,37 @@ fn consumers_can_move_before_the_producers() {
     write(&pair.target, "orders", "fourth");
     member.wait_for_line(0, "fourth");
     assert_eq!(["first", "second", "third"].map(|value| member.lines_with(0, value)), [0, 1, 1]);
+}
+
+#[test]
+fn restore_pauses_all_mirrors_so_that_a_promoted_topic_keeps_its_records() {
+    let pair = Pair { target: Broker::start_dev(&[]), ..Pair::start() };
+    write(&pair.source, "orders", "old");
+    write(&pair.source, "payments", "a");
+    let copy = pair.start_copy(&[]);
+    pair.wait_for_state("in-sync");
+    super::wait_for_state(&pair.source, &pair.target, "payments", "in-sync");
+    let folder = harness::directory();
+    let backup = folder.path().join("backup").display().to_string();
+    let etcd = pair.target.embedded_etcd();
+    let meta = |words: &[&str]| program::run(&[&["meta"], words, &["--etcd", &etcd]].concat()).ok();
+    meta(&["backup", &backup]);
+    pair.mirror("promote orders --quiet-for 0s").ok();
+    write(&pair.target, "orders", "new");
+    write(&pair.source, "orders", "forgotten");
+
+    meta(&["restore", &backup, "--replace", "--yes"]);
+    run(&pair.source, "topic trim orders --before end --yes").ok();
+    write(&pair.source, "payments", "b");
+    copy.wait_for_line(0, "orders is paused");
+    assert_fails(pair.mirror("status"), "ketcd mirror resume payments");
+    assert!(run(&pair.target, "cluster health").stdout.contains("the copy has paused in 2 mirrors"));
+
+    eventually_blocking("the logs have leaders", || run(&pair.target, "mirror resume payments").code == 0);
+    eventually_blocking("payments goes on", || records(&pair.target, "payments", "") == "0=a 1=b");
+    eventually_blocking("the promotion", || {
+        run(&pair.target, "mirror promote orders --force --yes").code == 0
+    });
+    assert_eq!(records(&pair.target, "orders", ""), "0=old 1=new");
+    assert!(run(&pair.target, "history").ok().contains("replaced the metadata by a backup"));
 }

@@ -3,7 +3,8 @@
 use harness::program::ketcd;
 use harness::{Broker, directory, eventually_blocking};
 use ketcd::client::requests::mirrors::MARK_SETTING;
-use ketcd::types::mirror::MirrorChange::{Promoted, Synced};
+use ketcd::types::mirror::MirrorChange::{Promoted, Unpaused};
+use ketcd::types::mirror::MirrorMark;
 
 use super::{MARK, assert_fails, change, create_mirror, create_troubled_mirror, mark_of, meta, run};
 
@@ -37,7 +38,7 @@ fn restore_names_a_promoted_topic_that_becomes_a_mirror_again_and_keeps_its_reco
     eventually_blocking("the mark is back", || {
         run(&broker, "topic list -o plain").stdout.contains("old-kafka")
     });
-    assert_eq!(mark_of(&broker, "copy"), mark);
+    assert_eq!(mark_of(&broker, "copy"), mark.map(|mark| MirrorMark { is_paused: true, ..mark }));
 
     // The mark cannot change until the logs have elected leaders.
     eventually_blocking("the promotion", || change(&broker, "copy", &[Promoted]).is_ok());
@@ -60,12 +61,12 @@ fn mark_does_not_change_while_partitions_wait_for_the_election_after_a_restore()
 
     meta(&etcd, &["restore", &file, "--replace", "--yes", "--cluster", "pair"]).ok();
     eventually_blocking("the partition waits", || run(&etcd, "topic list").stdout.contains("without leader"));
-    let refused = change(&etcd, "copy", &[Synced { at_ms: 2000 }]).unwrap_err();
+    let refused = change(&etcd, "copy", &[Unpaused]).unwrap_err();
     assert!(refused.to_string().contains("after a restore"), "{refused}");
 
     std::fs::remove_file(&file).unwrap();
     second.start();
-    eventually_blocking("the change", || change(&etcd, "copy", &[Synced { at_ms: 2000 }]).is_ok());
+    eventually_blocking("the change", || change(&etcd, "copy", &[Unpaused]).is_ok());
 }
 
 #[test]

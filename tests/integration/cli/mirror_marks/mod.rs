@@ -65,7 +65,7 @@ fn change_by_id(
     topic_id: TopicId,
     changes: &[MirrorChange],
 ) -> Result<(), AdminError> {
-    let changes = MarkChanges { topic_id, changes: changes.to_vec() };
+    let changes = MarkChanges::new(topic_id, changes.to_vec());
     block_on(async { mirrors::change_mark(&mut broker.peer().await, topic, &changes).await })
 }
 

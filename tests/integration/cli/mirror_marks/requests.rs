@@ -8,7 +8,9 @@ use ketcd::client::messages::AlterConfigsRequest;
 use ketcd::client::messages::alter_configs_request::AlterConfigsResource;
 use ketcd::client::requests::mirrors::{self, CHANGES_KEY, MARK_SETTING, MarkChanges, RESOURCE_MIRROR};
 use ketcd::protocol::error::ErrorCode;
+use ketcd::types::RestoreId;
 use ketcd::types::mirror::MirrorChange::{self, Promoted, Resumed, Synced};
+use ketcd::types::mirror::MirrorMark;
 use serde_json::{Value, json};
 
 use super::{
@@ -28,7 +30,8 @@ fn mark_is_reported_only_by_name_and_is_no_setting() {
     let broker = Broker::start_ephemeral(&["--topic", "plain"]);
     create_mirror(&broker, "copy");
 
-    assert_eq!(mark_of(&broker, "copy"), serde_json::from_str(MARK).unwrap());
+    let created = MirrorMark { restore: Some(RestoreId::default()), ..serde_json::from_str(MARK).unwrap() };
+    assert_eq!(mark_of(&broker, "copy"), Some(created));
     assert_eq!(mark_of(&broker, "plain"), None);
     let described = run(&broker, "topic describe copy --all-configs -o json").json();
     assert_eq!(described[0]["configs"].get(MARK_SETTING), None);
@@ -115,13 +118,19 @@ fn change_is_written_only_if_it_is_new_and_valid() {
     let before = stored(&broker, "copy");
     assert!(before.to_string().contains(r#""cause":"truncated""#), "{before}");
 
-    change(&broker, "copy", &[LOSS, STOP, Synced { at_ms: 999 }, Resumed { partition: 0 }]).unwrap();
+    change(
+        &broker,
+        "copy",
+        &[LOSS, STOP, Synced { at_ms: 999, tombstone_retention_ms: None }, Resumed { partition: 0 }],
+    )
+    .unwrap();
     for bad in [
         MirrorChange::Lost { partition: 2, offsets: 0..1 },
         MirrorChange::Lost { partition: 0, offsets: -4..1 },
         MirrorChange::Stopped { partition: -1, stop: TRUNCATED },
     ] {
-        let refused = change(&broker, "copy", &[Synced { at_ms: 2000 }, bad]).unwrap_err();
+        let refused = change(&broker, "copy", &[Synced { at_ms: 2000, tombstone_retention_ms: None }, bad])
+            .unwrap_err();
         assert!(refused.is(ErrorCode::InvalidRequest), "{refused}");
     }
     let address = broker.bootstrap();
@@ -159,7 +168,11 @@ fn promotion_can_be_repeated_and_ends_all_other_changes() {
         assert_eq!(mark_of(&broker, "copy"), None);
     }
 
-    assert!(change(&broker, "copy", &[Synced { at_ms: 2000 }]).unwrap_err().is(ErrorCode::PolicyViolation));
+    assert!(
+        change(&broker, "copy", &[Synced { at_ms: 2000, tombstone_retention_ms: None }])
+            .unwrap_err()
+            .is(ErrorCode::PolicyViolation)
+    );
     assert!(!stored(&broker, "copy").to_string().contains("\"mirror\""));
     broker.run_with(&["topic", "produce", "copy"], "own\n").ok();
 }
@@ -180,7 +193,9 @@ fn change_for_a_deleted_mirror_does_not_reach_its_successor() {
 fn loss_stop_and_promotion_are_audited_once_and_syncs_never() {
     let broker = Broker::start_ephemeral(&[]);
     create_mirror(&broker, "copy");
-    for change_of_mark in [Synced { at_ms: 2000 }, LOSS, LOSS, STOP, STOP, Promoted, Promoted] {
+    for change_of_mark in
+        [Synced { at_ms: 2000, tombstone_retention_ms: None }, LOSS, LOSS, STOP, STOP, Promoted, Promoted]
+    {
         change(&broker, "copy", &[change_of_mark]).unwrap();
     }
 
@@ -211,7 +226,7 @@ fn changes_through_several_brokers_are_all_kept_and_health_reports_them_once() {
         let stops = (0..12).zip(addresses.iter().cycle()).map(|(partition, address)| async move {
             let changes = vec![MirrorChange::Stopped { partition, stop: TRUNCATED }];
             let mut peer = connect(address).await;
-            mirrors::change_mark(&mut peer, "copy", &MarkChanges { topic_id, changes }).await.unwrap();
+            mirrors::change_mark(&mut peer, "copy", &MarkChanges::new(topic_id, changes)).await.unwrap();
 
             let mut marks = mirrors::marks(&mut peer, ["copy".to_owned()]).await.unwrap();
             assert!(marks.remove("copy").unwrap().unwrap().unwrap().stopped.contains_key(&partition));

@@ -1,15 +1,10 @@
-//! Both clusters count their producer ids from 0. The producers that write to a promoted topic must not be
-//! taken for the source's producers with the same ids.
+//! A producer that writes to a promoted topic must not be taken for the source's producer with the same id.
 
 use std::fs;
 
+use harness::Cluster;
 use harness::client::{self, Producer};
-use harness::cluster::Options;
 use harness::disk::files_below;
-use harness::{Cluster, block_on, eventually};
-use ketcd::client::messages::FindCoordinatorRequest;
-use ketcd::protocol::records::batch::BATCH_HEADER_BYTES;
-use ketcd::protocol::records::marker::EndMarker;
 
 use super::reading::{batches, records};
 use crate::clients::family::Family::Java;
@@ -22,16 +17,6 @@ pub const TWINS: &str = "twins";
 const RECORDS_PER_BATCH: i32 = 2;
 /// A broker remembers five batches of each producer, so it would take each of these for a duplicate.
 const BATCHES: i32 = 3;
-
-/// Starts three brokers of ketcd. Each broker reserves producer ids when it starts, so broker 1 starts first
-/// and gets the ids from 0 on.
-pub async fn start_target() -> Cluster {
-    let options = Options { brokers: 1, ..Options::default() };
-    let mut cluster = Cluster::start(options).await.expect("the source has found an etcd");
-    cluster.add(2).await;
-    cluster.add(3).await;
-    cluster
-}
 
 /// Three idempotent producers write to [`TWINS`] at the source. Returns their ids.
 pub async fn write_originals(brokers: &[String]) -> [i64; 3] {
@@ -105,12 +90,12 @@ async fn assert_twin_is_stored(cluster: &Cluster, id: i64) {
     assert_eq!(twin.acked[0].0, before.last().unwrap().offset + 1);
 }
 
-/// The first producer of ketcd's broker 1 gets the same id as the first producer of the source, whose
-/// coordinator has failed over since. The source's markers must not fence the coordinator of ketcd.
+/// The first producer of ketcd gets an id that the source has not used, and the source's markers do not fence
+/// its coordinator.
 pub fn assert_first_transaction_commits(source: &[String], target: &[String], clients: &Clients) {
     let committed = || records(clients, "payments", Isolation::Committed).concat().len();
     let before = committed();
-    let payer = transactions::Producer::open(clients, Java, &block_on(coordinated_by_broker_1(&target[0])));
+    let payer = transactions::Producer::open(clients, Java, "new-payer");
     payer.send("payments", 1000..1003);
     payer.commit();
 
@@ -118,31 +103,12 @@ pub fn assert_first_transaction_commits(source: &[String], target: &[String], cl
     transactions::read(clients, Java, "payments", Isolation::Committed, before + 3);
     assert_eq!(committed(), before + 3);
 
-    let (id, epoch) = markers(target).pop().unwrap();
-    let of_source = markers(source);
-    let is_higher = |&(source_id, source_epoch): &(i64, i32)| source_id == id && source_epoch > epoch;
-    assert!(of_source.iter().any(is_higher), "{id} has the coordinator epoch {epoch}: {of_source:?}");
+    let id = marked_producers(target).pop().unwrap();
+    assert!(!marked_producers(source).contains(&id), "{id}");
 }
 
-/// Finds a transactional id whose coordinator is broker 1.
-async fn coordinated_by_broker_1(bootstrap: &str) -> String {
-    let ids = (0..20).map(|number| client::text(&format!("payer-{number}")));
-    let find = FindCoordinatorRequest::default().with_key_type(1).with_coordinator_keys(ids.collect());
-    let mut peer = client::connect(bootstrap).await;
-    eventually("broker 1 coordinates transactions", async || {
-        let coordinators = peer.call_at(&find, 4).await.unwrap().coordinators;
-        coordinators.iter().find(|found| found.node_id.0 == 1).map(|found| found.key.to_string())
-    })
-    .await
-}
-
-/// The producer id and the coordinator epoch of each marker in partition 0 of `payments`.
-fn markers(brokers: &[String]) -> Vec<(i64, i32)> {
-    let control = batches(brokers, "payments").into_iter().filter(|(header, _)| header.is_control());
-    control
-        .map(|(header, bytes)| {
-            let marker = EndMarker::read(&header, &bytes[BATCH_HEADER_BYTES..]).unwrap();
-            (header.producer_id, marker.coordinator_epoch)
-        })
-        .collect()
+/// The producer id of each marker in partition 0 of `payments`.
+fn marked_producers(brokers: &[String]) -> Vec<i64> {
+    let headers = batches(brokers, "payments").into_iter().map(|(header, _)| header);
+    headers.filter(|header| header.is_control()).map(|header| header.producer_id).collect()
 }

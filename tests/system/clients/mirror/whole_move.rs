@@ -4,6 +4,7 @@
 use std::collections::BTreeSet;
 
 use harness::client::{self, View};
+use harness::cluster::Options;
 use harness::{Cluster, block_on, directory, skip};
 use ketcd::protocol::error::ErrorCode;
 use serde_json::json;
@@ -70,7 +71,7 @@ fn moves_to_ketcd(mode: Mode) {
         return skip(&why);
     }
     let Some(mut kafka) = start_source(mode) else { return };
-    let mut ketcd = block_on(new_producers::start_target());
+    let mut ketcd = block_on(Cluster::start(Options::default())).expect("the source has found an etcd");
     let old_brokers = addresses(&kafka);
     let old = Clients::at(old_brokers.join(","), Vec::new());
     let new = Clients::at(ketcd.bootstraps().join(","), Vec::new());

@@ -33,6 +33,7 @@ fn offset_value() -> impl Strategy<Value = OffsetCommitValue> {
             commit_timestamp,
             expire_timestamp: expires.unwrap_or(-1),
             topic_id,
+            ..Default::default()
         },
     )
 }

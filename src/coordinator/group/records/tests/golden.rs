@@ -141,6 +141,7 @@ fn offset(group: &str, partition: i32, metadata: &str, offset: i64, commit_times
         commit_timestamp,
         expire_timestamp: -1,
         topic_id: TopicId::ZERO,
+        ..Default::default()
     };
     Record::OffsetCommit { group: group.into(), topic: "orders".into(), partition, value: Some(value) }
 }

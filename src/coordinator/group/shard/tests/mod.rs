@@ -51,7 +51,14 @@ fn offsets_of_an_unknown_group_are_minus_one_for_any_member() {
     let mut world = World::default();
     for (member, epoch) in [(None, -1), (Some("m".into()), 3)] {
         let topics = Some(vec![topic("t", 7)]);
-        let fetch = OffsetFetch { group: "g".into(), member, epoch, topics, require_stable: true };
+        let fetch = OffsetFetch {
+            group: "g".into(),
+            member,
+            epoch,
+            topics,
+            require_stable: true,
+            ..Default::default()
+        };
         let all = OffsetFetch { topics: None, ..fetch.clone() };
         let none = topic("t", 7).refused(ErrorCode::None);
         assert_eq!(world.ask(fetch).topics, [none]);

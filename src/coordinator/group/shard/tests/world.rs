@@ -336,7 +336,8 @@ pub(super) fn topic(name: &str, partition: i32) -> OffsetFetchTopic {
 
 /// A commit without a member, to partition 0.
 pub(super) fn commit_of(group: &str, offset: i64) -> OffsetCommit {
-    let partition = CommitPartition { index: 0, offset, leader_epoch: 0, metadata: None };
+    let partition =
+        CommitPartition { index: 0, offset, leader_epoch: 0, metadata: None, ..Default::default() };
     OffsetCommit {
         group: group.into(),
         generation: -1,

@@ -186,6 +186,7 @@ fn command(world: &mut World, label: &str, what: &str, of: &Arguments<'_>) -> Re
             epoch: of.number("epoch", -1)?,
             topics: of.get("offsets").map(wanted).transpose()?,
             require_stable: of.number("stable", false)?,
+            ..Default::default()
         }),
         "delete-offsets" => {
             let topics = of.get("offsets").map(partitions).transpose()?.unwrap_or_default();
@@ -284,7 +285,13 @@ fn commits(of: &Arguments<'_>) -> Result<Vec<CommitTopic>, String> {
         let (topic, index) = place.rsplit_once('/').ok_or("offsets=<topic>/<n>:<offset>")?;
         let index = number(index)?;
         let offset = number(offset)?;
-        let commit = CommitPartition { index, offset, leader_epoch, metadata: Some(metadata.clone()) };
+        let commit = CommitPartition {
+            index,
+            offset,
+            leader_epoch,
+            metadata: Some(metadata.clone()),
+            ..Default::default()
+        };
         topics.entry(topic).or_default().push(commit);
     }
     let topic =
