@@ -85,7 +85,7 @@ mod tests {
 
     /// An empty batch that compaction has kept for its producer, as the source has it too.
     fn of_producer(base_offset: i64) -> Vec<u8> {
-        BatchHeader { base_offset, producer_id: 7, ..BatchHeader::EMPTY }.write(&[])
+        BatchHeader { base_offset, last_offset_delta: 0, producer_id: 7, ..BatchHeader::EMPTY }.write(&[])
     }
 
     fn read_of(chunks: &[Vec<u8>]) -> Read {

@@ -53,7 +53,7 @@ impl Mirror {
         assert!(self.process.stop().success());
     }
 
-    fn run(&self, subcommand: &str, topics: &[&str]) -> CommandOutput {
+    pub fn run(&self, subcommand: &str, topics: &[&str]) -> CommandOutput {
         program::run(&words(&format!("mirror {subcommand} {} {}", topics.join(" "), self.clusters)))
     }
 }

@@ -3,6 +3,7 @@
 //! Read `whole_move.rs` first: it goes through a move from the first record to the last restart.
 
 mod command;
+mod compacted;
 mod load;
 mod new_producers;
 mod old_kafka;

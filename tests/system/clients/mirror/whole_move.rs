@@ -5,9 +5,10 @@ use std::collections::BTreeSet;
 
 use harness::client::{self, View};
 use harness::cluster::Options;
-use harness::{Cluster, block_on, directory, skip};
+use harness::{Cluster, block_on, directory, eventually_blocking, skip};
 use ketcd::protocol::error::ErrorCode;
-use serde_json::json;
+use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use super::command::Mirror;
 use super::load::{self, CODECS, Load};
@@ -17,7 +18,7 @@ use crate::clients::adopt::fixture::{Kafka, Mode};
 use crate::clients::family::Family::{ConfluentKafka, Java};
 use crate::clients::fixture::Clients;
 use crate::clients::groups::member::{Member, Partition};
-use crate::clients::groups::variant::Variant;
+use crate::clients::groups::variant::{Variant, long};
 use crate::clients::kafka_tools::assert_contains;
 use crate::clients::records::RecordSet;
 use crate::clients::transactions::Isolation;
@@ -41,7 +42,8 @@ transaction.state.log.num.partitions=1
 const VICTIM: i32 = 3;
 
 /// The input, the output and the internal topics of the Streams application.
-const OF_STREAMS: [&str; 4] = ["numbers", "counts", "digits-counts-repartition", "digits-counts-changelog"];
+const OF_STREAMS: [&str; 4] = ["numbers", "counts", REPARTITION, "digits-counts-changelog"];
+const REPARTITION: &str = "digits-counts-repartition";
 /// The topic that the consumer groups read.
 const EVENTS: &str = "events";
 /// A topic that is created while the command runs, and that is never promoted.
@@ -64,6 +66,61 @@ fn kafka_with_kraft_moves_to_ketcd_although_processes_are_killed() {
 #[test]
 fn kafka_with_zookeeper_moves_to_ketcd_although_processes_are_killed() {
     moves_to_ketcd(Mode::ZooKeeper);
+}
+
+/// The application deletes the records of its repartition topic while the command is paused, and often has an
+/// open transaction there. With `KETCD_TEST_LONG`, the pause lasts for four such deletions, which take two
+/// minutes.
+#[test]
+fn streams_application_runs_through_a_pause_of_the_copy_and_the_kills_of_brokers() {
+    if let Some(why) = Java.missing() {
+        return skip(&why);
+    }
+    let Some(mut kafka) = start_source(Mode::KRaft) else { return };
+    let mut ketcd = block_on(Cluster::start(Options::default())).expect("the source has found an etcd");
+    let old = Clients::at(addresses(&kafka).join(","), Vec::new());
+    let new = Clients::at(ketcd.bootstraps().join(","), Vec::new());
+
+    step("the application runs at the source");
+    start_numbers(&old);
+    old.ask(Java, &json!({"do": "stream_limit", "limit": 1_000_000}));
+    let state = start_streams(&old);
+    let mirror = Mirror::start(old.bootstrap(), new.bootstrap());
+    let repartition = || {
+        let status = mirror.run("status -o json", &[REPARTITION]);
+        serde_json::from_str::<Value>(&status.stdout).unwrap_or_default()[0]["partitions"][0].clone()
+    };
+    eventually_blocking("the copy has begun", || repartition()["mirror_end"].as_i64() > Some(0));
+
+    step("the command is paused");
+    mirror.process.freeze();
+    let mut lost_end = 0;
+    for _ in 0..long(1).min(4) {
+        lost_end = eventually_blocking("the source has deleted more records that were not copied", || {
+            repartition()["lost"].as_array()?.last()?["end"].as_i64().filter(|end| *end > lost_end)
+        });
+    }
+    mirror.process.thaw();
+
+    step("a broker of each cluster is killed");
+    let victim = &mut kafka.brokers[VICTIM as usize - 1];
+    victim.process.kill();
+    block_on(kill_leader(&mut ketcd, "counts", VICTIM));
+    eventually_blocking("the copy has passed the gap", || {
+        repartition()["mirror_end"].as_i64() > Some(lost_end)
+    });
+
+    step("the application moves");
+    let mut ends = stop_stream(&old, Java);
+    stop_streams(&old, &ends, state);
+    old.until(Java, &json!({"do": "describe_group", "group": "digits"}), |group| group["members"] == 0);
+    mirror.promote(&OF_STREAMS).ok();
+    assert_eq!(mirror.process.lines_with(0, "is no longer copied:"), 0, "{}", mirror.process.output());
+
+    start_numbers(&new);
+    new.until(Java, &json!({"do": "stream_status"}), |status| status["acknowledged"][2] != 0);
+    ends.extend(stop_stream(&new, Java));
+    run_streams(&new, &ends);
 }
 
 fn moves_to_ketcd(mode: Mode) {
@@ -156,11 +213,21 @@ fn victim_first(brokers: &[String]) -> String {
 /// Runs the Streams application with an empty state directory, until it has counted the numbers below each of
 /// `ends`.
 fn run_streams(clients: &Clients, ends: &[u64]) {
+    stop_streams(clients, ends, start_streams(clients));
+}
+
+/// Returns the application's state directory.
+fn start_streams(clients: &Clients) -> TempDir {
     let state = directory();
     let start = json!({
         "do": "digits_start", "id": "digits", "topic": "numbers", "to": "counts", "directory": state.path(),
     });
     clients.ask(Java, &start);
+    state
+}
+
+/// Stops the application once it has counted the numbers below each of `ends`, and removes its state.
+fn stop_streams(clients: &Clients, ends: &[u64], _state: TempDir) {
     assert_counted(clients, ends);
     assert_eq!(clients.ask(Java, &json!({"do": "digits_stop"})), json!({"closed": true, "failed": []}));
 }
