@@ -13,6 +13,7 @@ use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::each;
 use ketcd_coordinator::group::command::{
     AlterStartOffsets, DeleteStartOffsets, InitializedPartitions, Name, Partitions, StartOffsets,
+    StoredStates,
 };
 use ketcd_coordinator::share::ShareKey;
 use ketcd_metadata::image::ClusterImage;
@@ -101,7 +102,8 @@ async fn describe(
     let group = &asked.group;
     check(context, access, Operation::Describe, group)?;
 
-    let initialized = broker.coordinators.group.ask(group, InitializedPartitions(group.clone())).await?;
+    let StoredStates { partitions: initialized, copied } =
+        broker.coordinators.group.ask(group, InitializedPartitions(group.clone())).await?;
     let image = broker.image();
     let all = || {
         let named = initialized
@@ -120,7 +122,8 @@ async fn describe(
         };
         let unread =
             |index| StartOffset { index, error: allowed.err().unwrap_or_default(), ..StartOffset::default() };
-        topics.push(OffsetsOfTopic { name, id, partitions: indexes.into_iter().map(unread).collect() });
+        let partitions = indexes.into_iter().map(unread).collect();
+        topics.push(OffsetsOfTopic { name, id, partitions, is_copy: copied.contains(&id) });
     }
 
     look_up(broker, group, &initialized, &mut topics).await;
@@ -132,7 +135,7 @@ async fn look_up(broker: &Broker, group: &Name, initialized: &Partitions, topics
     let mut questions = Vec::new();
     let mut places = Vec::new();
     let mut partitions = BTreeSet::new();
-    for OffsetsOfTopic { name, id, partitions: asked } in topics {
+    for OffsetsOfTopic { name, id, partitions: asked, .. } in topics {
         for place in asked {
             if initialized.get(id).is_some_and(|indexes| indexes.contains(&place.index)) {
                 questions.push((*id, SummarizeState { index: place.index, ..SummarizeState::default() }));
@@ -196,7 +199,7 @@ async fn alter(
         Some(format!("{}-{index} -> {offset}", image.topic_by_id(*id)?.name))
     });
     let moves: Vec<String> = moves.collect();
-    let alteration = AlterStartOffsets { group: request.group.clone(), offsets };
+    let alteration = AlterStartOffsets { group: request.group.clone(), offsets, is_copy: request.is_copy };
     context.broker.coordinators.group.ask(&request.group, alteration).await??;
     if !moves.is_empty() && !request.is_copy {
         context.audit(format!("reset offsets of group {}: {}", request.group, moves.join(", ")));

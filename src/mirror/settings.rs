@@ -7,17 +7,20 @@
 //! The two settings that protect acknowledged records are only ever made stricter, so a mirror is as safe as
 //! both its source and the target's defaults.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::mirror::MirrorMark;
 use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_client::requests::replicas::MIN_IN_SYNC;
 use ketcd_config::registry::TOPIC_KEYS;
 use ketcd_config::{ConfigSource, value};
+use ketcd_operations::group::list::ListedGroup;
+use ketcd_operations::group::members;
 use ketcd_operations::prelude::*;
 use ketcd_protocol::messages::consumer_group::ConsumerGroupDescribe;
 
 use crate::clusters::{Clusters, Mirror, at_source};
+use crate::groups::is_share;
 
 const UNCLEAN_ELECTIONS: &str = "unclean.leader.election.enable";
 
@@ -150,41 +153,64 @@ pub async fn copy(
     Ok(read)
 }
 
-/// Gives `groups` the settings of their own that they have at the source, as far as ketcd knows them. It
-/// copies as much as it can, and returns the first error.
-pub async fn copy_of_groups(clusters: &mut Clusters, groups: &[&str]) -> Outcome {
+/// Gives groups the settings of their own that they have at the source, as far as ketcd knows them. These are
+/// the groups whose offsets are `copied`, and the `listed` share groups that the target lacks: without start
+/// offsets, their settings decide where they begin. It copies as much as it can, and returns the first error.
+pub async fn copy_of_groups<'g>(
+    clusters: &mut Clusters,
+    mut copied: BTreeSet<&'g str>,
+    listed: &'g [ListedGroup],
+) -> Outcome {
     // The settings of groups came with KIP-848.
     if !clusters.source.first.serves::<ConsumerGroupDescribe>() {
         return Ok(());
     }
 
     let mut first_error = None;
-    for (group, values) in describe(&mut clusters.source, groups, Resource::Group).await.map_err(at_source)? {
-        let copied = match values {
+    for ListedGroup { group, .. } in listed.iter().filter(|it| is_share(it)) {
+        if !copied.contains(group.as_str()) {
+            match members::describe(&mut clusters.target, group).await {
+                Ok(described) => copied.extend(described.is_none().then_some(group.as_str())),
+                Err(error) => first_error = first_error.or(Some(error)),
+            }
+        }
+    }
+
+    let copied = Vec::from_iter(copied);
+    let originals = describe(&mut clusters.source, &copied, Resource::Group).await.map_err(at_source)?;
+    let mut copies = describe(&mut clusters.target, &copied, Resource::Group).await?;
+    for (group, values) in originals {
+        let outcome = match (values, copies.remove(&group)) {
             // Kafka 3.7 to 3.9 has a preview of that protocol, without settings.
-            Err(error) if error.is(ErrorCode::InvalidRequest) => Ok(()),
-            Err(error) => Err(at_source(error)),
-            Ok(values) => copy_of_group(&mut clusters.target, Resource::Group(group), values).await,
+            (Err(error), _) if error.is(ErrorCode::InvalidRequest) => Ok(()),
+            (Err(error), _) => Err(at_source(error)),
+            (Ok(values), Some(Ok(current))) => {
+                copy_of_group(&mut clusters.target, &Resource::Group(group), &values, &current).await
+            }
+            (Ok(_), current) => current.transpose().map(drop),
         };
-        first_error = first_error.or(copied.err());
+        first_error = first_error.or(outcome.err());
     }
     first_error.map_or(Ok(()), |error| {
         Err(Error { cause: format!("the settings of groups cannot be copied: {}", error.cause), ..error })
     })
 }
 
-async fn copy_of_group(target: &mut Cluster, group: Resource, at_source: Vec<ConfigValue>) -> Outcome {
-    let own =
-        at_source.into_iter().filter(|it| it.source == ConfigSource::Group && group.key(&it.key).is_some());
-    let mut needed: Vec<_> = own.filter_map(|it| Some((it.key, it.value?))).collect();
-    if needed.is_empty() {
-        return Ok(());
+/// Sets or removes each key that both clusters know, and in which the group's `current` settings differ.
+async fn copy_of_group(
+    target: &mut Cluster,
+    group: &Resource,
+    at_source: &[ConfigValue],
+    current: &[ConfigValue],
+) -> Outcome {
+    fn own(entry: &ConfigValue) -> Option<&str> {
+        entry.value.as_deref().filter(|_| entry.source == ConfigSource::Group)
     }
 
-    let mut current = target.describe_configs(&group).await?;
-    current.retain(|it| it.source == ConfigSource::Group);
-    needed.retain(|(key, value)| text_of(&current, key) != Some(value));
-    set(target, &group, &needed).await
+    let differs =
+        |wanted: &&ConfigValue| current.iter().any(|it| it.key == wanted.key && own(it) != own(wanted));
+    let changes = Vec::from_iter(at_source.iter().filter(differs).map(|it| (it.key.as_str(), own(it))));
+    if changes.is_empty() { Ok(()) } else { target.alter_configs(group, changes).await }
 }
 
 async fn set(target: &mut Cluster, resource: &Resource, values: &[(String, String)]) -> Outcome {

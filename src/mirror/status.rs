@@ -153,7 +153,7 @@ async fn note_own_offsets(target: &mut Cluster, statuses: &mut [MirrorStatus]) {
         let topic = &status.topic;
         status.problems.extend(status.groups_with_own_offsets.iter().map(|group| {
             Error::failure(format!(
-                "{topic}: group {group:?} has committed offsets in the target, which do not follow the source"
+                "{topic}: group {group:?} has members or commits in the target, so it does not follow the source"
             ))
             .help(format!("unless the group has moved: ketcd group delete {group} --topic {topic}"))
         }));
@@ -238,8 +238,9 @@ fn align(partitions: &mut Vec<PartitionStatus>, mirror: &Mirror, of_source: usiz
 fn summary((mut partitions, mirror): (Vec<PartitionStatus>, &Mirror)) -> MirrorStatus {
     let name = &mirror.name;
     let stops = partitions.iter().filter_map(|status| Some((status.partition, status.stop?)));
-    let mut problems = Vec::from_iter(mirror.pause());
-    problems.extend(crate::clusters::stops(name, stops));
+    // A paused mirror may differ from its source because it was promoted, and must then not be deleted.
+    let mut problems =
+        mirror.pause().map_or_else(|| crate::clusters::stops(name, stops), |pause| vec![pause]);
     for status in &partitions {
         problems.extend(status.lost.iter().map(|offsets| loss(name, status.partition, offsets)));
     }

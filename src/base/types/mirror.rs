@@ -60,8 +60,18 @@ pub struct MirrorMark {
 pub struct Promotion {
     pub source_cluster_id: String,
     pub source_topic_id: Option<TopicId>,
-    /// The offset in each partition from which the source's records were not copied.
-    pub ends: Vec<i64>,
+    /// The offset in each partition from which the source's records were not copied, or from which a
+    /// transaction was aborted. The list is empty if none of them is known.
+    pub ends: Vec<Option<i64>>,
+}
+
+impl Promotion {
+    /// The offset of `partition` from which records were not copied, if it is known. Nothing was copied of a
+    /// partition that the source has added later.
+    pub fn end(&self, partition: i32) -> Option<i64> {
+        let added = (!self.ends.is_empty()).then_some(0);
+        self.ends.get(usize::try_from(partition).ok()?).copied().unwrap_or(added)
+    }
 }
 
 /// What has happened to a paused mirror.

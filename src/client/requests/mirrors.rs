@@ -43,9 +43,9 @@ pub struct MarkChanges {
     /// The id of the mirror in this cluster. It keeps the changes from a later topic of the same name.
     pub topic_id: TopicId,
     pub changes: Vec<MirrorChange>,
-    /// With a promotion: the end of each partition, if all of them are known.
+    /// With a promotion: what [`Promotion::ends`] remembers.
     #[serde(default, skip_serializing_if = "Vec::is_empty")]
-    pub ends: Vec<i64>,
+    pub ends: Vec<Option<i64>>,
 }
 
 impl MarkChanges {

@@ -45,7 +45,7 @@ impl Metadata {
         id: TopicId,
         name: TopicName,
         changes: Vec<MirrorChange>,
-        ends: Vec<i64>,
+        ends: Vec<Option<i64>>,
     ) -> Result<i64, MarkError> {
         self.change(Key::TopicById(id), move |now| change_mark(id, &name, &changes, &ends, now)).await
     }
@@ -55,7 +55,7 @@ fn change_mark(
     id: TopicId,
     name: &TopicName,
     changes: &[MirrorChange],
-    ends: &[i64],
+    ends: &[Option<i64>],
     now: &CurrentState<TopicValue>,
 ) -> Result<Decision, MarkError> {
     let record = now.record.clone().filter(|record| !record.value.deleting && record.value.name == *name);
@@ -80,14 +80,12 @@ fn change_mark(
     }
 
     if let (Some(mark), None) = (&record.value.mirror, &changed) {
-        record.value.promotion = (ends.len() == record.value.assignment.len()).then(|| {
-            let source_cluster_id = mark.source_cluster_id.clone();
-            Arc::new(Promotion {
-                source_cluster_id,
-                source_topic_id: mark.source_topic_id,
-                ends: ends.to_vec(),
-            })
-        });
+        let is_complete = ends.len() == record.value.assignment.len();
+        record.value.promotion = Some(Arc::new(Promotion {
+            source_cluster_id: mark.source_cluster_id.clone(),
+            source_topic_id: mark.source_topic_id,
+            ends: if is_complete { ends.to_vec() } else { Vec::new() },
+        }));
         record.value.was_mirror = true;
     }
     record.value.mirror = changed.map(Arc::new);

@@ -10,7 +10,7 @@
 pub mod plan;
 mod requests;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_operations::client::offsets::ByPartition;
 use ketcd_operations::group::committed::Commit;
@@ -47,12 +47,14 @@ pub fn is_share(listed: &ListedGroup) -> bool {
 }
 
 /// Returns the groups that have offsets of their own in the target, by the topic of those offsets. Only the
-/// partitions in `ends` count.
+/// partitions in `ends` count. A group with members takes no copies, so all of its offsets are its own.
 pub async fn with_own_offsets(target: &mut Cluster, ends: &Ends) -> Outcome<BTreeMap<String, Vec<String>>> {
     let listed = list(target).await?;
+    let active: BTreeSet<&String> = listed.iter().filter(|it| is_active(it)).map(|it| &it.group).collect();
     let mut found: BTreeMap<String, Vec<String>> = BTreeMap::new();
     for (group, offsets) in read(target, Side::Target, &Vec::from_iter(&listed), ends).await {
-        let own = offsets.into_iter().flatten().filter(|(_, commit)| commit.origin == OffsetOrigin::Own);
+        let is_own = |commit: &Commit| commit.origin == OffsetOrigin::Own || active.contains(&group);
+        let own = offsets.into_iter().flatten().filter(|(_, commit)| is_own(commit));
         for ((topic, _), _) in own {
             let groups = found.entry(topic).or_default();
             groups.extend((groups.last() != Some(&group)).then(|| group.clone()));

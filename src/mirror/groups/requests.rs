@@ -11,7 +11,7 @@ use ketcd_operations::group::committed::{
 };
 use ketcd_operations::group::list::ListedGroup;
 use ketcd_operations::group::many::Question;
-use ketcd_operations::group::members::describe;
+use ketcd_operations::group::share::Starts;
 use ketcd_operations::group::{group_id, share};
 use ketcd_operations::prelude::*;
 use ketcd_protocol::messages::offsets::{MIRROR_TAG, OffsetOrigin};
@@ -48,7 +48,7 @@ pub async fn read(
         let group = &listed.group;
         let offsets = match answered.remove(group) {
             Some(offsets) => Ok(offsets),
-            None if is_share(listed) => start_offsets(cluster, group, side).await,
+            None if is_share(listed) => start_offsets(cluster, group).await,
             None if options.requires_stable => {
                 retry(Some(cluster.timeout), async || commits(cluster, group, options).await).await
             }
@@ -83,21 +83,15 @@ fn noting_gap<T>(cluster: &mut Cluster, outcome: Outcome<T>) -> Outcome<T> {
     outcome
 }
 
-/// The start offsets of a share group have no origin. They are the target's own once the group has had a
-/// member there, which its first assignment shows.
-async fn start_offsets(cluster: &mut Cluster, group: &str, side: Side) -> Outcome<Offsets<Commit>> {
-    let mut origin = OffsetOrigin::Unknown;
-    if side == Side::Target {
-        let Some(described) = describe(cluster, group).await? else { return Ok(Offsets::new()) };
-        let has_had_members = described.assignment_epoch.is_some_and(|epoch| epoch > 0);
-        origin = if has_had_members { OffsetOrigin::Own } else { OffsetOrigin::Copied };
-    }
-
-    let with_origin = |offsets: BTreeMap<i32, i64>| {
-        offsets.into_iter().map(|(index, offset)| (index, Commit { origin, ..offset.into() })).collect()
+/// The start offsets of a share group have one origin for each topic.
+async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<Offsets<Commit>> {
+    let Starts { offsets, copied, .. } = share::start_offsets(cluster, group).await?;
+    let with_origin = |(topic, offsets): (String, BTreeMap<i32, i64>)| {
+        let origin = if copied.contains(&topic) { OffsetOrigin::Copied } else { OffsetOrigin::Own };
+        let commits = offsets.into_iter().map(|(index, offset)| (index, Commit { origin, ..offset.into() }));
+        (topic, commits.collect())
     };
-    let (offsets, _) = share::start_offsets(cluster, group).await?;
-    Ok(offsets.into_iter().map(|(topic, offsets)| (topic, with_origin(offsets))).collect())
+    Ok(offsets.into_iter().map(with_origin).collect())
 }
 
 /// Writes the copies of each group to the target. The result is false for a group that is in use there, or

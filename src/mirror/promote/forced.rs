@@ -26,8 +26,11 @@ pub fn promote<'a>(
 ) -> LocalBoxFuture<'a, Outcome<Vec<OpenTransaction>>> {
     Box::pin(async move {
         let found = TargetTopics::named(target, topics).await?;
-        let copies: Vec<_> = found.mirrors.iter().map(|mirror| mirror.topic.clone()).collect();
-        let ends = target.offsets_of(&copies, END, Isolation::ReadUncommitted).await;
+        // A paused mirror may end with records of the target's own producers.
+        let copies = found.mirrors.iter().filter(|mirror| !mirror.mark.is_paused);
+        let copies: Vec<_> = copies.map(|mirror| mirror.topic.clone()).collect();
+        // Only the source may have the records of the transactions that are aborted here.
+        let ends = target.offsets_of(&copies, END, Isolation::ReadCommitted).await;
         let ends = ends.into_iter().filter_map(|(partition, end)| Some((partition, end.ok()?)));
         remove_marks(target, &found.mirrors, &ends.collect()).await?;
         wait_for_leaders(target, topics).await?;

@@ -22,7 +22,7 @@ use ketcd_operations::prelude::*;
 
 use self::affected_groups::AffectedGroups;
 use crate::clusters::{Clusters, Mirror, OFFSETS_BYTES_MAX, Original, SourceTopics, TargetTopics, at_source};
-use crate::groups::Ends;
+use crate::groups::{self, Ends};
 use crate::inspect::extents;
 use crate::selection::Selection;
 use crate::settings;
@@ -99,7 +99,8 @@ pub fn promote<'a>(
         let ready = prepare(clusters, &names, options, waiting).await.map_err(nothing_promoted)?;
         promotion.groups = ready.groups.names();
         if !options.is_dry_run {
-            promotion.warnings = copy_last_time(clusters, &ready).await.map_err(nothing_promoted)?;
+            promotion.warnings =
+                copy_last_time(clusters, &ready, &options.groups).await.map_err(nothing_promoted)?;
             remove_marks(&mut clusters.target, &ready.mirrors, &ready.ends).await?;
             promotion.failure = check_source_stayed(clusters, &names, &ready.ends).await.err();
         }
@@ -143,16 +144,18 @@ async fn prepare(
 
 /// Copies the settings and the offsets of groups. Returns warnings: the settings of a group need permissions
 /// that the rest of a promotion does not, so they do not prevent it.
-async fn copy_last_time(clusters: &mut Clusters, ready: &Ready) -> Outcome<Vec<Error>> {
+async fn copy_last_time(clusters: &mut Clusters, ready: &Ready, chosen: &Selection) -> Outcome<Vec<Error>> {
     let mut problems = Vec::new();
     settings::copy(clusters, &Vec::from_iter(&ready.mirrors), &mut problems).await?;
     problems.into_iter().next().map_or(Ok(()), Err)?;
 
     ready.groups.copy(&mut clusters.target, &ready.ends).await?;
-    let names = ready.groups.names();
-    let of_groups =
-        settings::copy_of_groups(clusters, &Vec::from_iter(names.iter().map(String::as_str))).await;
-    Ok(Vec::from_iter(of_groups.err()))
+    let of_groups = async {
+        let listed = groups::listed(&mut clusters.source, chosen).await?;
+        let copied = ready.groups.names();
+        settings::copy_of_groups(clusters, copied.iter().map(String::as_str).collect(), &listed).await
+    };
+    Ok(Vec::from_iter(of_groups.await.err()))
 }
 
 /// Reads the mirrors, and compares them with their source.
@@ -175,7 +178,8 @@ fn check_may_catch_up(statuses: &[MirrorStatus]) -> Outcome {
     let Some(status) = statuses.iter().find(|status| status.state > State::Unknown) else { return Ok(()) };
     let problem =
         if status.state == State::Stopped { status.problems.first() } else { status.problems.last() };
-    Err(problem.cloned().unwrap_or_else(|| Error::failure(format!("{} is stopped", status.topic))))
+    let problem = problem.cloned().unwrap_or_else(|| Error::failure(format!("{} is stopped", status.topic)));
+    Err(problem.help("to promote the other mirrors, leave this one out with --exclude-topics"))
 }
 
 /// Returns the source's high watermarks, and fails if a transaction is open there.
@@ -264,12 +268,13 @@ fn check_unmoved(before: &Ends, after: &Ends) -> Outcome {
 }
 
 /// Removes the marks, and waits until the leaders of the topics accept producers. The topics remember their
-/// `ends`.
+/// `ends`, which lack the partitions whose end is unknown.
 async fn remove_marks(target: &mut Cluster, mirrors: &[Mirror], ends: &Ends) -> Outcome {
     let promotion = |mirror: &Mirror| {
-        let partitions = ends.range((mirror.name.clone(), 0)..=(mirror.name.clone(), i32::MAX));
-        let mut ends: Vec<i64> = partitions.map(|(_, end)| *end).collect();
-        if words::list(&ends).len() > OFFSETS_BYTES_MAX {
+        let partitions = (0..).take(mirror.topic.partitions.len());
+        let mut ends =
+            Vec::from_iter(partitions.map(|index| ends.get(&(mirror.name.clone(), index)).copied()));
+        if !serde_json::to_string(&ends).is_ok_and(|json| json.len() <= OFFSETS_BYTES_MAX) {
             ends.clear();
         }
         MarkChanges { ends, ..MarkChanges::new(mirror.id(), vec![MirrorChange::Promoted]) }

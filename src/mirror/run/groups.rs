@@ -66,7 +66,7 @@ async fn round(clusters: &mut Clusters, chosen: &Selection, ends: &Ends) -> Outc
             ..error.clone()
         }
     });
-    let of_settings = settings::copy_of_groups(clusters, &following).await.err();
+    let of_settings = settings::copy_of_groups(clusters, following, &listed).await.err();
     Ok((names.len(), failure.or(unlisted).into_iter().chain(of_settings).collect()))
 }
 
@@ -75,12 +75,12 @@ async fn copy_offsets<'g>(
     clusters: &mut Clusters,
     listed: &[&'g ListedGroup],
     ends: &Ends,
-) -> (Vec<&'g str>, Vec<(String, Error)>) {
+) -> (BTreeSet<&'g str>, Vec<(String, Error)>) {
     // ORDER: first the target. The source's offsets are then newer than those that the copies replace.
     let mut in_target = groups::read(&mut clusters.target, Side::Target, listed, ends).await;
     let mut at_source = groups::read(&mut clusters.source, Side::Source, listed, ends).await;
 
-    let mut following = Vec::new();
+    let mut following = BTreeSet::new();
     let mut failures = Vec::new();
     let mut copies = Vec::new();
     for listed in listed {
@@ -89,7 +89,7 @@ async fn copy_offsets<'g>(
             Some((Ok(source), _)) if source.is_empty() => {}
             Some((Ok(source), Ok(target))) => {
                 if target.values().all(|commit| commit.origin != OffsetOrigin::Own) {
-                    following.push(group.as_str());
+                    following.insert(group.as_str());
                 }
                 copies.push((*listed, plan::copies(&source, &target, ends)));
             }

@@ -85,7 +85,8 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
 async fn position(cluster: &mut Cluster, name: &str, topics: &[String]) -> Outcome<Option<Position>> {
     let Some(mut group) = describe(cluster, name).await? else { return Ok(None) };
     let (mut committed, unfinished) = if group.is_share() {
-        start_offsets(cluster, name).await?
+        let starts = start_offsets(cluster, name).await?;
+        (starts.offsets, starts.lags)
     } else {
         (committed(cluster, name).await?, Lags::new())
     };

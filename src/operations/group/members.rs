@@ -75,7 +75,7 @@ impl Group {
     /// Its committed offsets, or the start offsets of a share group.
     pub async fn offsets(&self, cluster: &mut Cluster) -> Outcome<Offsets> {
         if self.is_share() {
-            Ok(start_offsets(cluster, &self.group).await?.0)
+            Ok(start_offsets(cluster, &self.group).await?.offsets)
         } else {
             committed(cluster, &self.group).await
         }

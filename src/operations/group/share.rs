@@ -1,6 +1,6 @@
 //! The start offsets of a share group, which correspond to the committed offsets of other groups.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_protocol::messages::share_group::{
     AlterShareGroupOffsets, DeleteShareGroupOffsets, DescribeOffsetsOfGroup, DescribeShareGroupOffsets,
@@ -14,8 +14,16 @@ use crate::prelude::*;
 /// The numbers of unfinished records, by topic and partition.
 pub type Lags = BTreeMap<(String, i32), i64>;
 
-/// The start offsets and lags in the partitions that the group has begun to read.
-pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offsets, Lags)> {
+/// Where a share group stands in the partitions that it has begun to read.
+#[derive(Debug, Default)]
+pub struct Starts {
+    pub offsets: Offsets,
+    pub lags: Lags,
+    /// The topics whose offsets are copies from the source of a mirror.
+    pub copied: BTreeSet<String>,
+}
+
+pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<Starts> {
     let request = |_| DescribeShareGroupOffsets {
         groups: vec![DescribeOffsetsOfGroup { group: group.into(), topics: None }],
     };
@@ -23,24 +31,24 @@ pub async fn start_offsets(cluster: &mut Cluster, group: &str) -> Outcome<(Offse
         response.groups.first().map_or(0, |it| it.error.code())
     });
 
-    let mut offsets = Offsets::new();
-    let mut lags = Lags::new();
+    let mut starts = Starts::default();
     for described in response.await?.groups {
         check(cluster, format!("offsets of group {group:?}"), described.error, described.message)?;
         for topic in described.topics {
+            starts.copied.extend(topic.is_copy.then(|| topic.name.to_string()));
             for one in topic.partitions {
                 check(cluster, format!("offset of {}-{}", topic.name, one.index), one.error, one.message)?;
                 if one.offset >= 0 {
-                    offsets.entry(topic.name.to_string()).or_default().insert(one.index, one.offset);
+                    starts.offsets.entry(topic.name.to_string()).or_default().insert(one.index, one.offset);
                 }
                 if one.lag >= 0 {
-                    lags.insert((topic.name.to_string(), one.index), one.lag);
+                    starts.lags.insert((topic.name.to_string(), one.index), one.lag);
                 }
             }
         }
     }
 
-    Ok((offsets, lags))
+    Ok(starts)
 }
 
 /// Lets a group without members begin again at `offsets`.
@@ -49,7 +57,7 @@ pub async fn alter(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Out
 }
 
 /// Works like [`alter`], for offsets that come from the source of mirrors. ketcd refuses them for other
-/// topics.
+/// topics, and for a topic in which the group has offsets of its own.
 pub async fn copy(cluster: &mut Cluster, group: &str, offsets: &Offsets) -> Outcome {
     set_start_offsets(cluster, group, offsets, true).await
 }

@@ -87,6 +87,8 @@ message! {
         pub name: Arc<str>,
         pub id: TopicId,
         pub partitions: Vec<StartOffset>,
+        /// Whether the offsets are copies from the source of a mirror. Only ketcd has this field.
+        pub is_copy: bool [0+, tag 10000],
     }
 
     pub struct StartOffset {

@@ -85,7 +85,7 @@ pub enum Response {
     DeleteGroup(ErrorCode),
     ShareHeartbeat(ConsumerGroupHeartbeatResponse),
     DescribeShare(DescribedShareGroup),
-    InitializedPartitions(Partitions),
+    InitializedPartitions(StoredStates),
     AlterStartOffsets(Result<(), ErrorCode>),
     /// The topics that had start offsets before the deletion.
     DeleteStartOffsets(Result<BTreeSet<TopicId>, ErrorCode>),
@@ -111,6 +111,14 @@ pub struct DescribeShare(pub Name);
 /// Asks for the partitions for which a share group has state in the share coordinators.
 pub struct InitializedPartitions(pub Name);
 
+/// What the share coordinators store for a share group.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StoredStates {
+    pub partitions: Partitions,
+    /// The topics whose start offsets are copies from the source of a mirror.
+    pub copied: BTreeSet<TopicId>,
+}
+
 /// The start offsets of a share group, by topic and partition.
 pub type StartOffsets = BTreeMap<(TopicId, i32), i64>;
 
@@ -119,6 +127,8 @@ pub type StartOffsets = BTreeMap<(TopicId, i32), i64>;
 pub struct AlterStartOffsets {
     pub group: Name,
     pub offsets: StartOffsets,
+    /// Whether the offsets come from the source of mirrors.
+    pub is_copy: bool,
 }
 
 /// Deletes the state that a share group without members has in these topics.

@@ -63,6 +63,8 @@ message! {
         pub initialized: Vec<DescribedPartitions>,
         /// Apache Kafka lists topics here while it deletes their state.
         pub deleting: Vec<(TopicId, Name)>,
+        /// The topics whose start offsets are copies from the source of a mirror. Only ketcd has this field.
+        pub copied: Vec<TopicId> [0+, tag 10000],
     }
 }
 

@@ -22,7 +22,7 @@ use super::command::{
     DescribedGroup, DescribedShareGroup, EndTransaction, FetchedGroup, GroupKind, GroupState, Heartbeat,
     InitializedPartitions, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, List, ListedGroup,
     MarkerRefusal, Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors,
-    Partitions, Response, ShareGroupHeartbeat, StateChange, SyncGroup, SyncGroupResponse,
+    Partitions, Response, ShareGroupHeartbeat, StateChange, StoredStates, SyncGroup, SyncGroupResponse,
     TransactionOffsetCommit, TransactionOffsetCommitResult,
 };
 use super::consumer::ConsumerGroup;
@@ -90,7 +90,7 @@ ask! {
     DeleteGroup => DeleteGroup.0 -> ErrorCode;
     ShareGroupHeartbeat => ShareHeartbeat -> ConsumerGroupHeartbeatResponse;
     DescribeShare => DescribeShare.0 -> DescribedShareGroup;
-    InitializedPartitions => InitializedPartitions.0 -> Partitions;
+    InitializedPartitions => InitializedPartitions.0 -> StoredStates;
     AlterStartOffsets => AlterStartOffsets -> Result<(), ErrorCode>;
     DeleteStartOffsets => DeleteStartOffsets -> Result<BTreeSet<TopicId>, ErrorCode>;
 }
@@ -233,9 +233,7 @@ impl Shard for GroupShard {
                 Err(refused) => share_group_refused(&name, refused),
             }),
             Command::InitializedPartitions(name) => Response::InitializedPartitions(
-                self.share_group(&name)
-                    .map(|group| Partitions::clone(group.initialized()))
-                    .unwrap_or_default(),
+                self.share_group(&name).map(|group| group.stored_states()).unwrap_or_default(),
             ),
             Command::AlterStartOffsets(request) => match self.alter_start_offsets(context, ticket, request) {
                 Ok(()) => return,

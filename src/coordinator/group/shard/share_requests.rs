@@ -49,7 +49,7 @@ impl GroupShard {
         ticket: Ticket,
         request: AlterStartOffsets,
     ) -> Result<(), ErrorCode> {
-        self.share_group_or_new(&request.group)?.alter_offsets(context, ticket, request.offsets)
+        self.share_group_or_new(&request.group)?.alter_offsets(context, ticket, request)
     }
 
     pub(super) fn states_changed(

@@ -14,7 +14,10 @@ use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::share_state::NO_START;
 
 use super::ShareGroup;
-use crate::group::command::{DescribedPartitions, Name, Partitions, Response, StartOffsets, StateChange};
+use crate::group::command::{
+    AlterStartOffsets, DescribedPartitions, Name, Partitions, Response, StartOffsets, StateChange,
+    StoredStates,
+};
 use crate::group::context::{Context, Ticket};
 use crate::group::rebalances::Reason;
 use crate::group::records::{ShareRecord, ShareStatesValue};
@@ -22,12 +25,15 @@ use crate::group::records::{ShareRecord, ShareStatesValue};
 /// Members get only the partitions for which the share coordinators have state.
 const PARTITIONS_CHANGED: Reason<'static> = Reason::of("the partitions of the group have changed");
 
-/// No partition is in both.
 #[derive(Debug, Default, Clone, PartialEq, Eq)]
 pub(super) struct States {
+    /// None of them is initialized.
     unsettled: Partitions,
     /// Shared with the check for lost states, which compares it every few seconds.
     initialized: Arc<Partitions>,
+    /// The topics whose start offsets come from the source of a mirror. They become the group's own when a
+    /// member subscribes to the topic, or when an operator sets them.
+    copied: BTreeSet<TopicId>,
 }
 
 /// A task, and the request that waits for it.
@@ -47,6 +53,10 @@ enum Purpose {
 impl States {
     fn is_initialized(&self, topic: TopicId, index: i32) -> bool {
         self.initialized.get(&topic).is_some_and(|indexes| indexes.contains(&index))
+    }
+
+    fn has_own_offsets(&self, topic: &TopicId) -> bool {
+        self.initialized.contains_key(topic) && !self.copied.contains(topic)
     }
 
     /// The first partition that was added to the topic after the group began to read it.
@@ -70,7 +80,11 @@ impl From<ShareStatesValue> for States {
         let by_id = |topics: Vec<DescribedPartitions>| {
             topics.into_iter().map(|topic| (topic.id, topic.partitions.into_iter().collect())).collect()
         };
-        Self { unsettled: by_id(value.unsettled), initialized: Arc::new(by_id(value.initialized)) }
+        Self {
+            unsettled: by_id(value.unsettled),
+            initialized: Arc::new(by_id(value.initialized)),
+            copied: value.copied.into_iter().collect(),
+        }
     }
 }
 
@@ -80,13 +94,19 @@ impl ShareGroup {
         &self.states.initialized
     }
 
-    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs.
-    /// Otherwise the response follows later.
+    /// The partitions with a state, and the origin of their start offsets.
+    pub fn stored_states(&self) -> StoredStates {
+        StoredStates { partitions: Partitions::clone(self.initialized()), copied: self.states.copied.clone() }
+    }
+
+    /// Errors: NON_EMPTY_GROUP; COORDINATOR_LOAD_IN_PROGRESS, which clients retry, while a task runs;
+    /// POLICY_VIOLATION for a copy that would replace the group's own offsets (rule M7). Otherwise the
+    /// response follows later.
     pub fn alter_offsets(
         &mut self,
         context: &mut Context<'_>,
         ticket: Ticket,
-        offsets: StartOffsets,
+        AlterStartOffsets { offsets, is_copy, .. }: AlterStartOffsets,
     ) -> Result<(), ErrorCode> {
         if offsets.is_empty() && self.waits_only_for_a_task() {
             context.respond(ticket, Response::AlterStartOffsets(Ok(())));
@@ -94,8 +114,16 @@ impl ShareGroup {
         }
 
         self.check_idle()?;
-        // The other partitions of these topics would later be taken for added ones.
         let topics: BTreeSet<TopicId> = offsets.keys().map(|(topic, _)| *topic).collect();
+        if !is_copy {
+            self.take_over(context, &topics);
+        } else if topics.iter().any(|topic| self.states.has_own_offsets(topic)) {
+            return Err(ErrorCode::PolicyViolation);
+        } else {
+            self.change_states(context, |states| states.copied.extend(&topics));
+        }
+
+        // The other partitions of these topics would later be taken for added ones.
         let topics = topics.into_iter().filter_map(|id| context.image.topic_by_id(id));
         let offsets = topics.flat_map(|topic| self.states.missing(topic)).chain(offsets).collect();
         self.initialize(context, offsets, Some((ticket, Purpose::AlterOffsets)));
@@ -159,6 +187,7 @@ impl ShareGroup {
         self.change_states(context, |states| {
             states.unsettled.retain(|topic, _| !image.is_known_as_deleted(*topic));
             Arc::make_mut(&mut states.initialized).retain(|topic, _| !image.is_known_as_deleted(*topic));
+            states.copied.retain(|topic| !image.is_known_as_deleted(*topic));
         });
     }
 
@@ -167,11 +196,19 @@ impl ShareGroup {
         self.running.as_ref().is_some_and(|running| running.waiting.is_some())
     }
 
-    /// Initializes the uninitialized partitions of these topics, unless a task is running.
+    /// Prepares the topics to which members have subscribed. It initializes their uninitialized partitions,
+    /// unless a task is running.
     pub(super) fn initialize_topics(&mut self, context: &mut Context<'_>, names: &BTreeSet<Name>) {
-        let topics = names.iter().filter_map(|name| context.image.topic(name));
-        let offsets = topics.flat_map(|topic| self.states.missing(topic)).collect();
+        let image = context.image;
+        let topics = || names.iter().filter_map(|name| image.topic(name));
+        self.take_over(context, &topics().map(|topic| topic.id).collect());
+        let offsets = topics().flat_map(|topic| self.states.missing(topic)).collect();
         self.initialize_if_idle(context, offsets);
+    }
+
+    /// Makes the start offsets in `topics` the group's own.
+    fn take_over(&mut self, context: &mut Context<'_>, topics: &BTreeSet<TopicId>) {
+        self.change_states(context, |states| states.copied.retain(|topic| !topics.contains(topic)));
     }
 
     /// Initializes the partitions that were added to the group's topics. It does not wait for a member: the
@@ -286,7 +323,8 @@ impl ShareGroup {
         };
         let unsettled = listed(states.unsettled);
         let initialized = listed(Arc::unwrap_or_clone(states.initialized));
-        let value = ShareStatesValue { unsettled, initialized, deleting: Vec::new() };
+        let copied = states.copied.into_iter().collect();
+        let value = ShareStatesValue { unsettled, initialized, deleting: Vec::new(), copied };
         self.write(context, ShareRecord::States(Some(value)));
     }
 }

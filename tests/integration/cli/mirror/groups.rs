@@ -58,6 +58,29 @@ fn settings_of_a_group_are_copied() {
 }
 
 #[test]
+fn settings_of_a_share_group_without_start_offsets_follow_the_source() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    let without_offsets = [("orders".to_owned(), [(0, -1)].into())].into();
+    block_on(async {
+        share::alter(&mut connect(&pair.source).await, "workers", &without_offsets).await.unwrap()
+    });
+    let is_set = || run(&pair.target, "config describe --group workers -o plain").ok().contains("earliest");
+    let set = || run(&pair.source, "config set --group workers share.auto.offset.reset=earliest").ok();
+
+    set();
+    let copy = pair.start_copy(&[]);
+    eventually_blocking("the setting is copied", is_set);
+    run(&pair.source, "config unset --group workers share.auto.offset.reset").ok();
+    eventually_blocking("the setting is removed", || !is_set());
+    drop(copy);
+
+    set();
+    pair.mirror("promote orders --quiet-for 0s").ok();
+    assert!(is_set());
+}
+
+#[test]
 fn start_offset_of_a_share_group_follows_the_source_and_moves_with_a_promotion() {
     let pair = Pair::start();
     write(&pair.source, "orders", "a b c");
@@ -70,7 +93,7 @@ fn start_offset_of_a_share_group_follows_the_source_and_moves_with_a_promotion()
     let copied = || {
         let read =
             block_on(async { share::start_offsets(&mut connect(&pair.target).await, "workers").await });
-        read.ok()?.0.remove("orders")?.remove(&0)
+        read.ok()?.offsets.remove("orders")?.remove(&0)
     };
     start_at(2);
     let copy = pair.start_copy(&[]);

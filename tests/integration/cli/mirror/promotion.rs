@@ -151,6 +151,31 @@ fn promotion_waits_for_a_mirror_that_is_behind_and_gives_up_if_nothing_copies() 
 }
 
 #[test]
+fn transaction_that_a_forced_promotion_aborts_counts_as_not_copied() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    open_transaction(&pair.source, "open");
+    pair.copy_once();
+    run(&pair.target, "mirror promote orders --force --yes").ok();
+
+    let status = pair.mirror("status");
+    assert!(status.stderr.contains("orders-0 from offset 1 on"), "{}", status.stderr);
+}
+
+#[test]
+fn topic_that_the_source_creates_again_after_a_promotion_is_reported() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a");
+    pair.copy_once();
+    run(&pair.target, "mirror promote orders --force --yes").ok();
+    run(&pair.source, "topic delete orders --yes").ok();
+    run(&pair.source, "topic create orders").ok();
+
+    let status = pair.mirror("status");
+    assert!(status.stderr.contains("new topic of this name is not copied"), "{}", status.stderr);
+}
+
+#[test]
 fn forced_promotion_needs_no_source_aborts_its_transactions_and_says_what_may_be_missing() {
     let mut pair = Pair::start();
     open_transaction(&pair.source, "open");
@@ -254,4 +279,9 @@ fn restore_pauses_all_mirrors_so_that_a_promoted_topic_keeps_its_records() {
     });
     assert_eq!(records(&pair.target, "orders", ""), "0=old 1=new");
     assert!(run(&pair.target, "history").ok().contains("replaced the metadata by a backup"));
+
+    // The topic ends with a record of its own, so its end says nothing about what was copied.
+    write(&pair.source, "orders", "late");
+    let status = pair.mirror("status");
+    assert!(status.stderr.contains("orders-0, whose copied end is unknown"), "{}", status.stderr);
 }

@@ -313,6 +313,7 @@ fn share(name: &str) -> ShareRecord {
             unsettled: Vec::new(),
             initialized: vec![DescribedPartitions { id: id(1), name: "t".into(), partitions: vec![0, 2] }],
             deleting: vec![(id(2), "u".into())],
+            copied: Vec::new(),
         })),
     }
 }

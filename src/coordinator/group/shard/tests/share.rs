@@ -39,8 +39,21 @@ impl World {
     }
 
     fn alter(&mut self, offset: i64) -> (Ticket, Option<Response>) {
+        self.set_start(offset, false)
+    }
+
+    /// Whether the group takes a start offset from the source of a mirror.
+    fn takes_copy(&mut self) -> bool {
+        let refusal = self.set_start(7, true).1;
+        if refusal.is_none() {
+            self.end_task(Ok(()));
+        }
+        refusal != Some(Response::AlterStartOffsets(Err(ErrorCode::PolicyViolation)))
+    }
+
+    fn set_start(&mut self, offset: i64, is_copy: bool) -> (Ticket, Option<Response>) {
         let offsets = [((self.image.topic("t").unwrap().id, 0), offset)].into();
-        self.asks_as(Command::AlterStartOffsets(AlterStartOffsets { group: "g".into(), offsets }))
+        self.asks_as(Command::AlterStartOffsets(AlterStartOffsets { group: "g".into(), offsets, is_copy }))
     }
 
     /// With the only member `a`, which has all partitions.
@@ -136,7 +149,7 @@ fn change_of_no_offsets_does_not_wait_for_the_task_of_a_member_that_has_left() {
     world.beat("a", 0);
     world.beat("a", -1);
 
-    let nothing = AlterStartOffsets { group: "g".into(), offsets: [].into() };
+    let nothing = AlterStartOffsets { group: "g".into(), offsets: [].into(), is_copy: false };
     let (_, response) = world.asks_as(Command::AlterStartOffsets(nothing));
     assert_eq!(response, Some(Response::AlterStartOffsets(Ok(()))));
 
@@ -152,7 +165,7 @@ fn group_is_deleted_only_after_its_state_also_if_the_coordinator_changes() {
     world.asks(Command::DeleteGroup("g".into()));
     let deletion = world.tasks[0].1.clone();
     world.reload();
-    assert!(world.ask(InitializedPartitions("g".into())).is_empty(), "their state may be gone");
+    assert!(world.ask(InitializedPartitions("g".into())).partitions.is_empty(), "their state may be gone");
     let (ticket, _) = world.asks_as(Command::DeleteGroup("g".into()));
     assert_eq!((world.listed().len(), world.end_task(Ok(()))), (1, deletion));
     assert_eq!(world.responses.remove(&ticket), Some(Response::DeleteGroup(ErrorCode::None)));
@@ -166,7 +179,7 @@ fn deleted_topic_is_forgotten_and_its_successor_initialized_but_the_group_never_
     let mut world = World::with_share_group();
     world.begin_deletion("t");
     world.image_changed();
-    assert!(world.ask(InitializedPartitions("g".into())).is_empty());
+    assert!(world.ask(InitializedPartitions("g".into())).partitions.is_empty());
     world.make_topic("t", 2);
     world.image_changed();
     world.shares("a");
@@ -223,4 +236,27 @@ proptest! {
             assert_eq!(starts.into_values().skip(1).collect::<Vec<_>>(), expected);
         }
     }
+}
+
+#[test]
+fn copies_replace_only_start_offsets_that_are_copies() {
+    let mut world = World::default();
+    assert!(world.takes_copy());
+    world.reload();
+    assert!(world.takes_copy());
+
+    world.beat("a", 0);
+    world.beat("a", -1);
+    world.reload();
+    assert!(!world.takes_copy(), "a member has subscribed");
+
+    world.begin_deletion("t");
+    world.image_changed();
+    world.make_topic("t", 2);
+    world.image_changed();
+    assert!(world.takes_copy() && world.takes_copy(), "the topic is another one");
+
+    world.alter(1);
+    world.end_task(Ok(()));
+    assert!(!world.takes_copy(), "an operator has set the offset");
 }
