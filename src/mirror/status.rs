@@ -62,6 +62,9 @@ pub struct PartitionStatus {
     pub lost: Vec<Range<i64>>,
     /// Why the partition is stopped, or why its state is unknown.
     pub problem: Option<String>,
+    /// The first offset of the oldest transaction that is open in the mirror.
+    #[serde(skip)]
+    pub open_from: Option<i64>,
     #[serde(skip)]
     stop: Option<Stop>,
 }
@@ -168,7 +171,10 @@ async fn without_source(target: &mut Cluster, mirrors: &[Mirror]) -> Vec<Vec<Par
         let status = |partition| {
             let mut status = PartitionStatus::unknown(mirror, partition);
             match extents.get(&(mirror.name.clone(), partition)) {
-                Some(Ok(extent)) => status.mirror_end = Some(extent.end),
+                Some(Ok(extent)) => {
+                    status.mirror_end = Some(extent.end);
+                    status.open_from = extent.has_open_transaction().then_some(extent.stable);
+                }
                 Some(Err(error)) => drop(status.problem.get_or_insert_with(|| error.cause.clone())),
                 None => {}
             }
@@ -284,6 +290,7 @@ impl PartitionStatus {
             lag: None,
             lost: mirror.mark.lost.get(&partition).cloned().unwrap_or_default(),
             problem: None,
+            open_from: None,
             stop: None,
         };
         status.set_stop(mirror.mark.stopped.get(&partition).copied());

@@ -147,7 +147,12 @@ async fn show_risks(args: &PromoteArgs, mirrors: &[String]) -> Outcome {
 
 fn what_may_be_missing(status: &MirrorStatus) -> Screen {
     let topic = &status.topic;
-    let of_partition = |PartitionStatus { partition, mirror_end, source_end, .. }: &PartitionStatus| {
+    let of_partition = |status: &PartitionStatus| {
+        let PartitionStatus { partition, mirror_end, source_end, open_from, .. } = status;
+        // The promotion aborts the open transactions, which the source may still commit.
+        if let Some(offset) = open_from {
+            return Some(format!("{topic}-{partition} may lack records from offset {offset} on"));
+        }
         let missing = match (mirror_end, source_end) {
             (Some(end), Some(source_end)) if end >= source_end => return None,
             (Some(end), Some(source_end)) => format!("lacks the offsets {end} to {}", source_end - 1),

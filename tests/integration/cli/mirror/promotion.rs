@@ -187,7 +187,7 @@ fn forced_promotion_needs_no_source_aborts_its_transactions_and_says_what_may_be
 
     let promoted = run(&pair.target, "mirror promote orders --force --yes").ok();
     for line in [
-        "orders-0 may lack records from offset 2 on",
+        "orders-0 may lack records from offset 0 on",
         "exactly-once is not kept",
         "orders-0: aborted the open transaction from offset 0 on",
     ] {
