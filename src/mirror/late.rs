@@ -65,7 +65,8 @@ async fn in_new_topics(source: &mut Cluster, recreated: Promotions) -> Outcome<V
     let warning = |(name, _)| {
         Error::failure(format!("{name} was promoted, so the source's new topic of this name is not copied"))
             .help(format!(
-                "if you do not need the promoted records, stop their clients and run: ketcd topic delete {name}"
+                "if you do not need the promoted records, stop their clients and run: \
+                 ketcd topic delete {name}"
             ))
     };
     Ok(ordinary.map(warning).collect())

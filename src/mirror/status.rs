@@ -156,7 +156,8 @@ async fn note_own_offsets(target: &mut Cluster, statuses: &mut [MirrorStatus]) {
         let topic = &status.topic;
         status.problems.extend(status.groups_with_own_offsets.iter().map(|group| {
             Error::failure(format!(
-                "{topic}: group {group:?} has members or commits in the target, so it does not follow the source"
+                "{topic}: group {group:?} has members or commits in the target, so it does not follow the \
+                 source"
             ))
             .help(format!("unless the group has moved: ketcd group delete {group} --topic {topic}"))
         }));
