@@ -15,12 +15,14 @@ use crate::clients::family::missing_kafka_or_python;
 use crate::clients::fixture::Clients;
 
 /// With these rules, the command cannot change anything at the source.
-const RULES_OF_SOURCE: [&str; 2] =
-    ["--topic payments --operation read,describe,describe-configs", "--group billing --operation describe"];
+const RULES_OF_SOURCE: [&str; 2] = [
+    "--topic payments --operation read,describe,describe-configs",
+    "--group billing --operation describe,describe-configs",
+];
 
 const RULES_OF_TARGET: [&str; 2] = [
     "--topic payments --operation create,read,write,alter,alter-configs",
-    "--group billing --operation read",
+    "--group billing --operation read,describe-configs,alter-configs",
 ];
 
 /// A broker with a listener for the command, and with a plain listener on which the test may do anything.
