@@ -71,7 +71,7 @@ pub struct UnsetArgs {
 fn limit_and_value(text: &str) -> Result<(Limit, String), String> {
     let (name, value) = key_value(text)?;
     let limit = Limit::parse(&name)?;
-    // A bare number would mean milliseconds, which hardly anybody intends.
+    // Without a unit, `retention=7` would mean 7 milliseconds.
     if limit == Limit::Retention && value.trim().parse::<u64>().is_ok() {
         return Err(format!("retention needs a unit, such as {value}d or {value}ms"));
     }

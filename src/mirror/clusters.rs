@@ -119,13 +119,18 @@ impl SourceTopics {
 
     /// Finds the topic of which `mirror` is a copy.
     pub fn original_of(&self, mirror: &Mirror) -> Original<'_> {
-        if mirror.mark.source_cluster_id != self.cluster_id {
+        self.find(&mirror.name, &mirror.mark.source_cluster_id, mirror.mark.source_topic_id)
+    }
+
+    /// Finds the topic `name` that was copied from the cluster `cluster_id`, where it had `topic_id`.
+    pub fn find(&self, name: &str, cluster_id: &str, topic_id: Option<TopicId>) -> Original<'_> {
+        if cluster_id != self.cluster_id {
             return Original::InOtherCluster;
         }
-        let Some(topic) = self.topics.get(&mirror.name) else { return Original::Missing };
+        let Some(topic) = self.topics.get(name) else { return Original::Missing };
 
         // A cluster gives ids to its existing topics when it is upgraded.
-        match (mirror.mark.source_topic_id, TopicId::new(topic.topic_id)) {
+        match (topic_id, TopicId::new(topic.topic_id)) {
             (Some(copied), Some(current)) if copied != current => Original::Recreated,
             _ => Original::Found(topic),
         }

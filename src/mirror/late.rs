@@ -1,14 +1,13 @@
-//! Finds the records that the source has in a topic that was promoted, and that nobody copies.
+//! Finds the records that only the source has, because the target has promoted their topic.
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_base::types::TopicId;
 use ketcd_base::types::mirror::Promotion;
 use ketcd_client::requests::mirrors;
 use ketcd_operations::client::offsets::{END, Isolation, START};
 use ketcd_operations::prelude::*;
 
-use crate::clusters::{Clusters, SourceTopics, at_source};
+use crate::clusters::{Clusters, Original, SourceTopics, at_source};
 
 type Promotions = BTreeMap<String, Promotion>;
 
@@ -19,11 +18,15 @@ pub async fn records_at_source(
     source: &SourceTopics,
     promoted: &BTreeSet<String>,
 ) -> Outcome<Vec<Error>> {
-    let mut promotions = mirrors::promotions(&mut clusters.target.first, promoted.clone()).await?;
-    promotions
-        .retain(|name, it| it.source_cluster_id == source.cluster_id && source.topics.contains_key(name));
-    let (with_original, recreated): (Promotions, Promotions) =
-        promotions.into_iter().partition(|(name, promotion)| has_original(source, name, promotion));
+    let mut with_original = Promotions::new();
+    let mut recreated = Vec::new();
+    for (name, promotion) in mirrors::promotions(&mut clusters.target.first, promoted.clone()).await? {
+        match source.find(&name, &promotion.source_cluster_id, promotion.source_topic_id) {
+            Original::Found(_) => drop(with_original.insert(name, promotion)),
+            Original::Recreated => recreated.push(name),
+            Original::Missing | Original::InOtherCluster => {}
+        }
+    }
 
     let mut warnings = beyond_ends(&mut clusters.source, source, &with_original).await;
     warnings.extend(in_new_topics(&mut clusters.source, recreated).await?);
@@ -58,8 +61,8 @@ async fn beyond_ends(cluster: &mut Cluster, source: &SourceTopics, promotions: &
 }
 
 /// Warns of the topics that the `source` has created again, unless they are mirrors for the way back.
-async fn in_new_topics(source: &mut Cluster, recreated: Promotions) -> Outcome<Vec<Error>> {
-    let marks = mirrors::marks(&mut source.first, recreated.into_keys()).await;
+async fn in_new_topics(source: &mut Cluster, recreated: Vec<String>) -> Outcome<Vec<Error>> {
+    let marks = mirrors::marks(&mut source.first, recreated).await;
     let marks = marks.map_err(|error| at_source(error.into()))?;
     let ordinary = marks.into_iter().filter(|(_, mark)| matches!(mark, Ok(None)));
     let warning = |(name, _)| {
@@ -70,12 +73,4 @@ async fn in_new_topics(source: &mut Cluster, recreated: Promotions) -> Outcome<V
             ))
     };
     Ok(ordinary.map(warning).collect())
-}
-
-/// Whether the source still has the topic that was promoted, and not another one of that name.
-fn has_original(source: &SourceTopics, name: &str, promotion: &Promotion) -> bool {
-    let is_same = |topic: &MetadataResponseTopic| {
-        promotion.source_topic_id.is_none_or(|id| TopicId::new(topic.topic_id) == Some(id))
-    };
-    source.topics.get(name).is_some_and(is_same)
 }

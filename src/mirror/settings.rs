@@ -204,7 +204,7 @@ async fn copy_of_group(
     current: &[ConfigValue],
 ) -> Outcome {
     fn own(entry: &ConfigValue) -> Option<&str> {
-        entry.value.as_deref().filter(|_| entry.source == ConfigSource::Group)
+        if entry.source == ConfigSource::Group { entry.value.as_deref() } else { None }
     }
 
     let differs =

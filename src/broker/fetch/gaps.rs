@@ -26,9 +26,10 @@ pub(super) async fn read_across_gaps(
     loop {
         let (mut read, aborted) = read_with_aborted(partition, from, options, read_committed).await?;
         let last_gap = remove_gaps(&mut read);
-        let Some(Gap { batch, end }) = last_gap.filter(|_| read.size_bytes == 0) else {
+        let Some(Gap { batch, end }) = last_gap else { return Ok((read, aborted)) };
+        if read.size_bytes > 0 {
             return Ok((read, aborted));
-        };
+        }
 
         if end >= options.end {
             read.size_bytes = batch.len();

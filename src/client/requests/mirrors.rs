@@ -18,7 +18,7 @@ use ketcd_base::types::mirror::{MirrorChange, MirrorMark, Promotion};
 pub use ketcd_protocol::messages::produce::{COPY_TAG, CopiedFrom};
 use serde::{Deserialize, Serialize};
 
-use super::configs::{self, Resource};
+use super::configs::{self, ConfigValue, Resource};
 use super::reports::ReportError;
 use super::{AdminError, text};
 use crate::messages::IncrementalAlterConfigsRequest;
@@ -62,8 +62,7 @@ pub async fn marks(
     peer: &mut BrokerConn,
     topics: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, DescribedMark>, AdminError> {
-    let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
-    let described = configs::describe_each(peer, &resources, Some(&[MIRROR.name])).await?;
+    let described = entries_named(peer, topics, MIRROR.name).await?;
 
     let decode = |entries: Vec<_>| {
         let mark = ReportError::if_supported(MIRROR.read_from(&entries)).map_err(|error| {
@@ -80,8 +79,7 @@ pub async fn promoted(
     peer: &mut BrokerConn,
     topics: impl IntoIterator<Item = String>,
 ) -> Result<BTreeSet<String>, AdminError> {
-    let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
-    let described = configs::describe_each(peer, &resources, Some(&[PROMOTED.name])).await?;
+    let described = entries_named(peer, topics, PROMOTED.name).await?;
 
     let says_yes = |entries: &Vec<_>| PROMOTED.read_from(entries).is_ok_and(|is_promoted| is_promoted);
     let found = described.into_iter().filter(|(_, entries)| entries.as_ref().is_ok_and(says_yes));
@@ -93,12 +91,21 @@ pub async fn promotions(
     peer: &mut BrokerConn,
     topics: impl IntoIterator<Item = String>,
 ) -> Result<BTreeMap<String, Promotion>, AdminError> {
-    let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
-    let described = configs::describe_each(peer, &resources, Some(&[PROMOTION.name])).await?;
+    let described = entries_named(peer, topics, PROMOTION.name).await?;
     let known = |(topic, entries): (String, Result<Vec<_>, _>)| {
         Some((topic, PROMOTION.read_from(&entries.ok()?).ok()??))
     };
     Ok(described.into_iter().filter_map(known).collect())
+}
+
+/// Asks for the report with this `name` about each of `topics`.
+async fn entries_named(
+    peer: &mut BrokerConn,
+    topics: impl IntoIterator<Item = String>,
+    name: &str,
+) -> Result<BTreeMap<String, Result<Vec<ConfigValue>, AdminError>>, AdminError> {
+    let resources: Vec<_> = topics.into_iter().map(Resource::Topic).collect();
+    configs::describe_each(peer, &resources, Some(&[name])).await
 }
 
 /// Changes the mark of the mirror `topic`. The error is `POLICY_VIOLATION` if the topic is no mirror, unless

@@ -39,7 +39,7 @@ impl Metadata {
     /// Applies all `changes` to the mark of the topic that has this id and this name. It writes nothing if
     /// the mark stays as it is. Returns the revision of the topic's value once this broker's image has it.
     ///
-    /// A promotion stores `ends`, unless they are not those of all partitions.
+    /// A promotion stores `ends` if that list has an entry for each partition.
     pub async fn change_mark(
         &self,
         id: TopicId,
@@ -79,7 +79,9 @@ fn change_mark(
         return Err(MarkError::BeingRestored(name.clone()));
     }
 
-    if let (Some(mark), None) = (&record.value.mirror, &changed) {
+    if changed.is_none()
+        && let Some(mark) = &record.value.mirror
+    {
         let is_complete = ends.len() == record.value.assignment.len();
         record.value.promotion = Some(Arc::new(Promotion {
             source_cluster_id: mark.source_cluster_id.clone(),

@@ -74,8 +74,8 @@ impl Admin {
         image.stored_limits().filter_map(report).collect()
     }
 
-    /// Describes the limits of one prefix. Its partitions and bytes are those of all its topics, and the rest
-    /// is about `topics`.
+    /// Describes the limits of one prefix. The partitions and the bytes count all topics of the prefix. The
+    /// other figures count only `topics`.
     fn limit_report(
         &self,
         image: &ClusterImage,

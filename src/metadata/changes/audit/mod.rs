@@ -54,10 +54,13 @@ pub(crate) fn texts(who: &str, what: &str) -> (String, String) {
 
 /// Encodes the entry for a change that this broker has just made.
 fn new_entry(context: &EtcdContext, who: &str, what: &str, revision: i64) -> Vec<u8> {
+    encode_entry(context.clock.now_ms(), context.session.broker(), who, what, revision)
+}
+
+/// Encodes an entry with truncated texts. A command that changes etcd directly has no `broker`.
+fn encode_entry(at_ms: Millis, broker: Option<BrokerId>, who: &str, what: &str, revision: i64) -> Vec<u8> {
     let (who, what) = texts(who, what);
-    let at_ms = context.clock.now_ms();
-    let broker = context.session.broker().unwrap_or(BrokerId(-1));
-    Record::new(AuditValue { at_ms, broker, who, what, revision }).encode()
+    Record::new(AuditValue { at_ms, broker: broker.unwrap_or(BrokerId(-1)), who, what, revision }).encode()
 }
 
 /// Decodes the value of a key of the trail. Returns `None` if it cannot be read.
@@ -79,8 +82,7 @@ impl StoredCluster {
         what: &str,
         at_ms: Millis,
     ) -> Result<(), MetadataError> {
-        let (who, what) = texts(who, what);
-        let entry = Record::new(AuditValue { at_ms, broker: BrokerId(-1), who, what, revision: 0 }).encode();
+        let entry = encode_entry(at_ms, None, who, what, 0);
         let write = |number| builders::append_audit(&self.keys, vec![(number, entry.clone())]);
         self.connector.append(&self.keys, &Key::Audit(0), 0, write).await.map(drop)
     }

@@ -159,7 +159,7 @@ mod tests {
         stored(Record::new(entry).encode())
     }
 
-    /// Returns the times of the entries that go, if those of `whos` are written at the times 0, 1 and so on.
+    /// Writes an entry for each of `whos` at the times 0, 1 and so on. Returns the times of removed entries.
     fn removed(whos: &[&str], most: u64) -> Vec<Millis> {
         let mut shares = Shares::default();
         (0..).zip(whos).for_each(|(at_ms, who)| shares.add(&entry(at_ms, who)));
@@ -176,7 +176,8 @@ mod tests {
 
     #[test]
     fn user_with_the_most_entries_loses_its_oldest_ones() {
-        let (ops, shop) = ("User:ops cli@::1", "User:shop cli@::1");
+        let ops = "User:ops cli@::1";
+        let shop = "User:shop cli@::1";
         let whos = [ops, ops, shop, "User:shop other@10.0.0.1", shop, shop, shop];
         assert_eq!(removed(&whos, 7), [0; 0]);
         assert_eq!(removed(&whos, 4), [2, 3, 4]);

@@ -313,7 +313,7 @@ pub struct TopicValue {
     /// The topic was a mirror, and has been promoted.
     #[serde(default, skip_serializing_if = "is_default")]
     pub was_mirror: bool,
-    /// It is `None` also if 0.7.0 has promoted the topic, or if the ends of the partitions were unknown.
+    /// The source and the ends of a promoted mirror. A topic that 0.7.0 has promoted has none.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub promotion: Option<Arc<Promotion>>,
 }
