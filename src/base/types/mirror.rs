@@ -81,7 +81,7 @@ pub const PAUSE_CAUSE: &str = "the metadata was restored, so the topic may have 
 pub fn pause_repair(topic: &str) -> String {
     format!(
         "if it was promoted, run `ketcd mirror promote {topic} --force`; otherwise run `ketcd mirror resume \
-         {topic}`"
+         {topic} --from HOST:PORT`"
     )
 }
 

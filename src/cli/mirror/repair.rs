@@ -1,7 +1,8 @@
 //! `ketcd mirror resume` and `ketcd mirror acknowledge`.
 
-use ketcd_mirror::repair::{self, Acknowledged};
+use ketcd_mirror::repair::{self, Acknowledged, Resumption};
 
+use super::{SourceArgs, print_warning};
 use crate::prelude::*;
 
 /// The mirrors that a command changes.
@@ -20,15 +21,17 @@ pub struct MirrorsArgs {
 /// Options of `ketcd mirror resume`.
 #[derive(Debug, clap::Args)]
 #[command(after_help = "\
-A restore of the metadata pauses all mirrors, because it does not know of later promotions. Resume
-only topics that were not promoted: a mirror deletes the records that its source has deleted.
+A restore of the metadata pauses all mirrors, because it does not know of later promotions. The
+command compares each mirror with its source, and leaves it paused if the source lacks its last records.
 
 Examples:
-  ketcd mirror resume orders payments
-  ketcd mirror resume --all")]
+  ketcd mirror resume orders payments --from old-kafka:9092
+  ketcd mirror resume --all --from old-kafka:9092")]
 pub struct ResumeArgs {
     #[command(flatten)]
     mirrors: MirrorsArgs,
+    #[command(flatten)]
+    source: SourceArgs,
 }
 
 /// Options of `ketcd mirror acknowledge`.
@@ -46,12 +49,17 @@ pub struct AcknowledgeArgs {
 }
 
 /// Runs `ketcd mirror resume`.
-pub async fn resume(ResumeArgs { mirrors }: ResumeArgs) -> Outcome {
-    let resumed = repair::resume(&mut connect(&mirrors.connect).await?, &mirrors.topics).await?;
-    if resumed.is_empty() {
+pub async fn resume(ResumeArgs { mirrors, source }: ResumeArgs) -> Outcome {
+    let mut clusters = source.connect(&mirrors.connect).await?;
+    let Resumption { resumed, mut refusals } = repair::resume(&mut clusters, &mirrors.topics).await?;
+    if resumed.is_empty() && refusals.is_empty() {
         message!("none of these mirrors is paused");
     }
-    output::text(&resumed.iter().map(|topic| format!("{topic}: resumed")).collect())
+    output::text(&resumed.iter().map(|topic| format!("{topic}: resumed")).collect())?;
+
+    let last = refusals.pop();
+    refusals.iter().for_each(print_warning);
+    last.map_or(Ok(()), Err)
 }
 
 /// Runs `ketcd mirror acknowledge`.

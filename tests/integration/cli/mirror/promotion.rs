@@ -272,7 +272,10 @@ fn restore_pauses_all_mirrors_so_that_a_promoted_topic_keeps_its_records() {
     assert_fails(pair.mirror("status"), "ketcd mirror resume payments");
     assert!(run(&pair.target, "cluster health").stdout.contains("the copy has paused in 2 mirrors"));
 
-    eventually_blocking("the logs have leaders", || run(&pair.target, "mirror resume payments").code == 0);
+    eventually_blocking("the logs have leaders", || pair.mirror("resume payments").code == 0);
+    eventually_blocking("orders is compared", || {
+        pair.mirror("resume --all").stderr.contains("orders stays paused")
+    });
     eventually_blocking("payments goes on", || records(&pair.target, "payments", "") == "0=a 1=b");
     eventually_blocking("the promotion", || {
         run(&pair.target, "mirror promote orders --force --yes").code == 0
