@@ -10,13 +10,16 @@ use std::sync::Arc;
 use bytes::Bytes;
 use ketcd_base::types::Offset;
 use ketcd_log::{AbortedTransaction, Read, ReadOptions};
-use ketcd_protocol::records::batch::BatchHeader;
+use ketcd_protocol::records::batch::{BatchHeader, split};
 use ketcd_replication::{Partition, PartitionError};
 
 use super::read::read_with_aborted;
 
-/// Works like [`read_with_aborted`], but returns an empty batch only if nothing readable follows it. The
-/// consumer then needs that batch to reach the end.
+/// Works like [`read_with_aborted`], but returns a gap only if nothing readable follows it. The consumer then
+/// needs that batch to reach the end.
+///
+/// It also reads on if it has found only the empty batches that compaction keeps for producers. A mirror may
+/// have such a batch alone in a segment, and kafka-go repeats a fetch that returns no record.
 pub(super) async fn read_across_gaps(
     partition: &Arc<Partition>,
     mut from: Offset,
@@ -25,40 +28,49 @@ pub(super) async fn read_across_gaps(
 ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
     loop {
         let (mut read, aborted) = read_with_aborted(partition, from, options, read_committed).await?;
-        let last_gap = remove_gaps(&mut read);
-        let Some(Gap { batch, end }) = last_gap else { return Ok((read, aborted)) };
-        if read.size_bytes > 0 {
-            return Ok((read, aborted));
+        if let Some(end) = end_without_records(&read)
+            && end < options.end
+        {
+            from = end;
+            options.cursor = read.cursor;
+            continue;
         }
 
-        if end >= options.end {
-            read.size_bytes = batch.len();
-            read.chunks.push(batch);
-            return Ok((read, aborted));
+        let last_gap = remove_gaps(&mut read);
+        if read.size_bytes == 0
+            && let Some(gap) = last_gap
+        {
+            read.size_bytes = gap.len();
+            read.chunks.push(gap);
         }
-        from = end;
-        options.cursor = read.cursor;
+        return Ok((read, aborted));
     }
 }
 
-/// An empty batch, and the offset after it.
-#[derive(Debug, PartialEq, Eq)]
-struct Gap {
-    batch: Bytes,
-    end: Offset,
+/// Returns the offset after the batches of `read`, if it has some and all of them are empty.
+fn end_without_records(read: &Read) -> Option<Offset> {
+    let mut end = None;
+    for found in read.chunks.iter().flat_map(split) {
+        let (header, _) = found.ok()?;
+        if header.record_count > 0 {
+            return None;
+        }
+        end = Offset::new(header.next_offset());
+    }
+    end
 }
 
 /// Removes the empty batches without a producer from `read`, and returns the last one. A chunk without such
 /// a batch stays as it is, so it can still be sent with `sendfile`.
-fn remove_gaps(read: &mut Read) -> Option<Gap> {
+fn remove_gaps(read: &mut Read) -> Option<Bytes> {
     let mut last = None;
     for mut rest in std::mem::take(&mut read.chunks) {
         while let Some((position, header)) = first_gap(&rest) {
             let before = rest.split_to(position);
             read.chunks.extend(Some(before).filter(|before| !before.is_empty()));
-            let batch = rest.split_to(header.size_bytes());
-            read.size_bytes -= batch.len();
-            last = Some(Gap { batch, end: Offset::new(header.next_offset()).unwrap_or_default() });
+            let gap = rest.split_to(header.size_bytes());
+            read.size_bytes -= gap.len();
+            last = Some(gap);
         }
         read.chunks.extend(Some(rest).filter(|rest| !rest.is_empty()));
     }
@@ -95,13 +107,24 @@ mod tests {
     }
 
     #[test]
+    fn read_goes_on_after_empty_batches_of_producers_too() {
+        let end = |chunks: &[Vec<u8>]| end_without_records(&read_of(chunks)).map(Offset::get);
+        let mut record =
+            BatchHeader { base_offset: 4, last_offset_delta: 0, record_count: 1, ..BatchHeader::EMPTY };
+        let empty = [of_producer(2), empty_batch(3, 4, 0)].concat();
+
+        assert_eq!(end(&[empty_batch(1, 2, 0), empty.clone()]), Some(4));
+        assert_eq!(end(&[empty, record.write(b"record")]), None);
+        assert_eq!(end(&[]), None);
+    }
+
+    #[test]
     fn only_the_batches_without_records_and_producer_are_removed() {
         let mixed = [empty_batch(0, 2, 0), of_producer(2), empty_batch(3, 5, 0), empty_batch(5, 9, 0)];
         let mut read = read_of(&[mixed.concat(), of_producer(9)]);
         let untouched = read.chunks[1].as_ptr();
 
-        let last = remove_gaps(&mut read).unwrap();
-        assert_eq!((last.end.get(), last.batch.to_vec()), (9, empty_batch(5, 9, 0)));
+        assert_eq!(remove_gaps(&mut read).unwrap(), empty_batch(5, 9, 0));
         assert_eq!(read.chunks.concat(), [of_producer(2), of_producer(9)].concat());
         assert_eq!((read.size_bytes, read.chunks[1].as_ptr()), (read.chunks.concat().len(), untouched));
     }

@@ -61,6 +61,25 @@ async fn consumer_gets_one_empty_batch_only_if_nothing_else_takes_it_to_the_end(
     }
 }
 
+/// The limit of one byte ends a read after one batch, as a segment does that is not in memory.
+#[tokio::test]
+async fn consumer_gets_a_record_although_a_read_ends_after_the_empty_batch_of_a_producer() {
+    let mut peer = peer().await;
+    let topic = mirror(&mut peer, &[]).await;
+    let producer = BatchHeader {
+        producer_id: COPIED_PRODUCER,
+        producer_epoch: 0,
+        base_sequence: 0,
+        ..BatchHeader::EMPTY
+    };
+    let emptied = BatchHeader { base_offset: 1, last_offset_delta: 0, ..producer }.write(&[]).into();
+    copy(&mut peer, &topic, &[record(0, "a"), emptied, gap(2..4), record(4, "b")], 0).await;
+
+    let request = fetch_request(&topic.name, vec![fetch_partition(0, 1).with_partition_max_bytes(1)]);
+    let fetched = peer.call_at(&request, 12).await.unwrap().responses.remove(0).partitions.remove(0);
+    assert_eq!(Vec::from_iter(records_of(fetched.records.as_ref()).iter().map(|it| it.offset)), [4]);
+}
+
 #[tokio::test]
 async fn batches_that_do_not_continue_the_log_get_its_end_and_none_is_appended() {
     let mut peer = peer().await;
