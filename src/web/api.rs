@@ -152,8 +152,10 @@ async fn last_change(visitor: Visitor, Query(of): Query<Partition>) -> ApiResult
 
 async fn one_group(visitor: Visitor, Query(Group { group }): Query<Group>) -> ApiResult {
     check_groups_exist(&visitor, &group)?;
-    respond(visitor, async move |cluster| Ok([group::members::describe_existing(cluster, &group).await?]))
-        .await
+    respond(visitor, async move |cluster| {
+        Ok([group::rebalances::describe_with_rebalances(cluster, &group).await?])
+    })
+    .await
 }
 
 async fn lag(visitor: Visitor, Query(GroupAndTopic { group, topic }): Query<GroupAndTopic>) -> ApiResult {

@@ -2,8 +2,8 @@
 
 use ketcd_client::reports::Rebalance;
 use ketcd_operations::group::assignment;
-use ketcd_operations::group::members::{Group, describe_existing};
-use ketcd_operations::group::rebalances::last_rebalances;
+use ketcd_operations::group::members::Group;
+use ketcd_operations::group::rebalances::{DescribedGroup, describe_with_rebalances};
 
 use crate::prelude::*;
 
@@ -27,23 +27,13 @@ pub async fn run(args: DescribeArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let mut groups = Vec::new();
     for name in &args.groups {
-        let group = describe_existing(&mut cluster, name).await?;
-        groups.push(Described { rebalances: last_rebalances(&mut cluster, &group).await?, group });
+        groups.push(describe_with_rebalances(&mut cluster, name).await?);
     }
     let screen =
-        |it: &Described, format| page(&it.group, format) + rebalances(it.rebalances.as_deref(), format);
+        |it: &DescribedGroup, format| page(&it.group, format) + rebalances(it.rebalances.as_deref(), format);
     args.common
         .output
         .print(&groups, |format| Screen::pages(groups.iter().map(|group| screen(group, format))))
-}
-
-/// A group with its last rebalances, as `-o json` prints it.
-#[derive(Serialize)]
-struct Described {
-    #[serde(flatten)]
-    group: Group,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    rebalances: Option<Vec<Rebalance>>,
 }
 
 /// `-o plain` has only the rows of the members.
