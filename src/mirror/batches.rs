@@ -11,10 +11,9 @@
 //! the gap, the mirror takes its later records for a new transaction, which the source's marker ends.
 //!
 //! A gap may have fewer offsets than there are open transactions. It cannot have had the markers of all of
-//! them then. So transactions whose producers appear after the gap stay open, and the mirror moves its log
-//! start past their first records before it takes any later batch.
-
-use std::collections::BTreeSet;
+//! them then, so the copy looks ahead in the source until enough of their producers have appeared. Their
+//! transactions stay open, and the mirror moves its log start past their first records before it takes any
+//! later batch.
 
 use bytes::Bytes;
 use ketcd_base::types::mirror::{MIRRORED_PRODUCER_BIT, Stop, StopCause};
@@ -36,6 +35,23 @@ pub struct Position {
     pub next: i64,
     /// The transactions that are open in the mirror, if the source has deleted all records before `end`.
     pub abandoned: Vec<Abandoned>,
+    pub look_ahead: Option<LookAhead>,
+}
+
+/// How far the copy has looked for the producers of abandoned transactions, without copying anything.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct LookAhead {
+    /// The first offset of the source's batch after the gap.
+    gap_end: i64,
+    /// The offset to fetch.
+    pub next: i64,
+}
+
+impl Position {
+    /// Begins at the `end` of a mirror, or at the `next` offset that the source has.
+    pub const fn new(end: i64, next: i64, abandoned: Vec<Abandoned>) -> Self {
+        Self { end, next, abandoned, look_ahead: None }
+    }
 }
 
 /// A transaction that is open in a mirror, and whose records the source has deleted.
@@ -46,6 +62,8 @@ pub struct Abandoned {
     /// The timestamp of its last record. Its marker gets no later one, which would be found by a search for
     /// the records after it.
     pub timestamp: Millis,
+    /// Whether its producer has appeared after the gap, so that the source has a marker for it.
+    pub goes_on: bool,
 }
 
 impl Abandoned {
@@ -74,6 +92,7 @@ pub struct Chunk {
     pub keeps_transaction: bool,
     /// The transactions that the next gap must abort.
     abandoned: Vec<Abandoned>,
+    look_ahead: Option<LookAhead>,
 }
 
 impl Chunk {
@@ -82,6 +101,11 @@ impl Chunk {
     pub fn of(fetched: &Bytes, from: &Position, may_miss_tombstones: bool) -> Self {
         let batches = Vec::with_capacity(fetched.len());
         let mut chunk = Self { batches, end: from.end, abandoned: from.abandoned.clone(), ..Self::default() };
+        if let Some(look_ahead) = from.look_ahead {
+            chunk.look_ahead_in(fetched, look_ahead);
+            return chunk;
+        }
+
         let mut rest = fetched.clone();
         loop {
             let next = chunk.end.max(from.next);
@@ -91,10 +115,11 @@ impl Chunk {
                     Err((StopCause::TombstonesMayBeLost, next))
                 }
                 Ok(Some((header, _))) if chunk.lacks_room_before(&header) => {
-                    match chunk.keep_continued(fetched, header.base_offset) {
-                        Ok(()) => return chunk,
-                        stopped => stopped,
+                    chunk.look_ahead_in(fetched, LookAhead { gap_end: header.base_offset, next });
+                    if chunk.look_ahead.is_none() {
+                        chunk.keep_continued(header.base_offset);
                     }
+                    return chunk;
                 }
                 Ok(Some((header, batch))) => {
                     chunk.abort_abandoned();
@@ -121,7 +146,8 @@ impl Chunk {
 
     /// Returns where the copy goes on after this chunk, which has begun at `from`.
     pub fn position_after(&self, from: &Position) -> Position {
-        Position { end: self.end, next: from.next.max(self.end), abandoned: self.abandoned.clone() }
+        let position = Position::new(self.end, from.next.max(self.end), self.abandoned.clone());
+        Position { look_ahead: self.look_ahead, ..position }
     }
 
     fn room_before(&self, offset: i64) -> usize {
@@ -133,25 +159,36 @@ impl Chunk {
         self.abandoned.len() > self.room_before(next.base_offset)
     }
 
-    /// Fills the gap before `offset` with markers, and leaves the other abandoned transactions open. It fails
-    /// unless the batches in `fetched` show that the source will end each of those.
-    fn keep_continued(&mut self, fetched: &Bytes, offset: i64) -> Result<(), Obstacle> {
+    /// Notes the abandoned transactions that go on in `fetched`. The copy looks further ahead while the gap
+    /// has no room for the markers of all others.
+    fn look_ahead_in(&mut self, fetched: &Bytes, mut look_ahead: LookAhead) {
         let mut rest = fetched.clone();
-        let later =
-            std::iter::from_fn(|| take_batch(&mut rest).ok()?).filter(|(it, _)| it.is_transactional());
-        let producers: BTreeSet<i64> = later.map(|(header, _)| mirrored(header).producer_id).collect();
-        let goes_on = |transaction: &Abandoned| producers.contains(&transaction.producer.id.get());
+        let mut taken = take_batch(&mut rest);
+        while let Ok(Some((header, _))) = taken {
+            look_ahead.next = look_ahead.next.max(header.next_offset());
+            for transaction in &mut self.abandoned {
+                let is_its_batch = transaction.producer.id.get() == mirrored(header).producer_id;
+                transaction.goes_on |= is_its_batch && header.is_transactional();
+            }
+            taken = take_batch(&mut rest);
+        }
 
         // Without a gap, no marker can be lost.
-        let room = self.room_before(offset);
-        if room > 0 && self.abandoned.iter().filter(|it| !goes_on(it)).count() > room {
-            return Err((StopCause::MarkerMayBeLost, offset));
+        let room = self.room_before(look_ahead.gap_end);
+        if room > 0 && self.abandoned.iter().filter(|it| !it.goes_on).count() > room {
+            self.look_ahead = Some(look_ahead);
+            let source_offset = look_ahead.next;
+            let stop = Stop { cause: StopCause::Unreadable, mirror_end: self.end, source_offset };
+            self.stop = taken.is_err().then_some(stop);
         }
-        self.abandoned.sort_by_key(goes_on);
-        self.abandoned.truncate(room);
+    }
+
+    /// Fills the gap before `offset` with markers, and leaves open the transactions that the source will end.
+    fn keep_continued(&mut self, offset: i64) {
+        self.abandoned.sort_by_key(|transaction| transaction.goes_on);
+        self.abandoned.truncate(self.room_before(offset));
         self.abort_abandoned();
         self.keeps_transaction = true;
-        Ok(())
     }
 
     fn abort_abandoned(&mut self) {
@@ -264,11 +301,7 @@ pub mod tests {
     }
 
     fn chunk(fetched: &[Vec<u8>], end: i64, may_miss_tombstones: bool) -> Chunk {
-        Chunk::of(
-            &fetched.concat().into(),
-            &Position { end, next: end, abandoned: Vec::new() },
-            may_miss_tombstones,
-        )
+        Chunk::of(&fetched.concat().into(), &Position::new(end, end, Vec::new()), may_miss_tombstones)
     }
 
     /// The offsets, the number of records and the producer of each batch, whose checksums must be right.
@@ -315,7 +348,7 @@ pub mod tests {
 
     #[test]
     fn log_start_within_a_batch_is_neither_a_divergence_nor_compaction() {
-        let from = Position { end: 0, next: 100, abandoned: Vec::new() };
+        let from = Position::new(0, 100, Vec::new());
         let chunk = Chunk::of(&batch(95..105, -1).into(), &from, true);
         assert_eq!(contents(&chunk), [(0..95, 0, -1), (95..105, 10, -1)]);
     }
@@ -327,15 +360,20 @@ pub mod tests {
 
     pub fn abandoned(id: i64) -> Abandoned {
         let producer = Producer { id: ProducerId(copied(id)), epoch: ProducerEpoch(0) };
-        Abandoned { producer, coordinator_epoch: -1, timestamp: 0 }
+        Abandoned { producer, coordinator_epoch: -1, timestamp: 0, goes_on: false }
+    }
+
+    pub fn transactional(offsets: Range<i64>, producer: i64) -> Bytes {
+        BatchHeader { attributes: ATTRIBUTE_TRANSACTIONAL, ..header(offsets, producer) }
+            .write(b"records")
+            .into()
     }
 
     /// The mirror ends at 10, and has open transactions of the producers 7 and 8. The source begins at
     /// `next`, with a transactional batch of `producer` from `first` to 19.
     fn after_deletion(next: i64, first: i64, producer: i64) -> Chunk {
-        let mut batch = BatchHeader { attributes: ATTRIBUTE_TRANSACTIONAL, ..header(first..20, producer) };
-        let from = Position { end: 10, next, abandoned: vec![abandoned(7), abandoned(8)] };
-        Chunk::of(&batch.write(b"records").into(), &from, false)
+        let from = Position::new(10, next, vec![abandoned(7), abandoned(8)]);
+        Chunk::of(&transactional(first..20, producer), &from, false)
     }
 
     #[test]
@@ -349,10 +387,10 @@ pub mod tests {
     #[test]
     fn gap_without_room_for_all_markers_keeps_only_transactions_that_the_source_will_end() {
         let outcome =
-            |chunk: Chunk| (contents(&chunk), chunk.keeps_transaction, chunk.stop.map(|it| it.cause));
+            |chunk: Chunk| (contents(&chunk), chunk.keeps_transaction, chunk.look_ahead.map(|it| it.next));
         assert_eq!(outcome(after_deletion(11, 11, 7)), (vec![(10..11, 1, copied(8))], true, None));
         assert_eq!(outcome(after_deletion(15, 10, 9)), (Vec::new(), true, None));
-        assert_eq!(outcome(after_deletion(11, 11, 9)), (Vec::new(), false, Some(StopCause::MarkerMayBeLost)));
+        assert_eq!(outcome(after_deletion(11, 11, 9)), (Vec::new(), false, Some(20)));
     }
 
     #[test]

@@ -95,6 +95,7 @@ pub async fn abandoned_transactions(
             },
             coordinator_epoch: open.coordinator_epoch,
             timestamp: open.last_timestamp,
+            goes_on: false,
         });
     }
     Ok(abandoned)

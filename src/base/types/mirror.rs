@@ -105,8 +105,8 @@ pub enum StopCause {
     Truncated,
     /// The source has other records than the mirror from the offset on, or from an earlier offset.
     Diverged,
-    /// The source has deleted the records before the offset. That gap has too few offsets for the markers of
-    /// the mirror's open transactions, and the source's next batches do not show which of them go on.
+    /// The source has deleted the records before the offset while the mirror had an open transaction. Only
+    /// 0.7.0 has stored this cause, and the next copy goes on.
     MarkerMayBeLost,
     /// The source has compacted its log at the offset, and the mirror was behind for longer than
     /// `delete.retention.ms`.
@@ -213,9 +213,7 @@ impl Stop {
             StopCause::Recreated | StopCause::Truncated | StopCause::Diverged => {
                 format!("{copy_again}; {keep}")
             }
-            StopCause::MarkerMayBeLost => {
-                format!("the copy goes on when the source deletes more records; or {copy_again}")
-            }
+            StopCause::MarkerMayBeLost => "run `ketcd mirror run` of this version, which goes on".to_owned(),
             StopCause::TombstonesMayBeLost => {
                 format!("{copy_again}; first raise the source's delete.retention.ms if a copy takes longer")
             }
@@ -254,8 +252,8 @@ impl fmt::Display for Stop {
             ),
             StopCause::MarkerMayBeLost => write!(
                 f,
-                "the source deleted the offsets {mirror_end} to {} before they were copied, and they are \
-                 too few for the markers of the transactions that are open in the mirror",
+                "the source deleted the offsets {mirror_end} to {} before they were copied, while a \
+                 transaction was open in the mirror",
                 source_offset - 1
             ),
             StopCause::TombstonesMayBeLost => write!(

@@ -53,7 +53,7 @@ impl Cursor {
         let keeps_records = mirror.start.max(source.start) < mirror.end;
         let awaits_marker = mirror.has_open_transaction() && source.start <= mirror.end;
         Self {
-            position: Position { end: mirror.end, next: mirror.end.max(source.start), abandoned },
+            position: Position::new(mirror.end, mirror.end.max(source.start), abandoned),
             acknowledged: mirror.end,
             mirror_start: mirror.start,
             source_start: source.start,
@@ -116,12 +116,12 @@ impl Cursor {
         }
     }
 
-    pub const fn fetch_offset(&self) -> i64 {
-        self.position.next
+    pub fn fetch_offset(&self) -> i64 {
+        self.position.look_ahead.map_or(self.position.next, |look_ahead| look_ahead.next)
     }
 
-    pub const fn has_more_to_fetch(&self) -> bool {
-        self.position.next < self.source_end
+    pub fn has_more_to_fetch(&self) -> bool {
+        self.fetch_offset() < self.source_end
     }
 
     /// Partitions with a lower number come first in a fetch. So a backlog does not delay the partitions that
@@ -159,7 +159,7 @@ mod tests {
     use std::ops::Range;
 
     use super::*;
-    use crate::batches::tests::{abandoned, batch};
+    use crate::batches::tests::{abandoned, batch, transactional};
 
     const RETENTION_MS: i64 = 1000;
 
@@ -235,6 +235,24 @@ mod tests {
         }
         cursor.acknowledge(5, 5);
         assert_eq!(fetch(&mut cursor, 0, 5..9, 5..9).end, 9);
+    }
+
+    #[test]
+    fn copy_looks_ahead_until_it_knows_which_transaction_a_small_gap_may_have_ended() {
+        let mirror = Extent { start: 0, stable: 3, end: 5 };
+        let source = Extent { start: 6, stable: 40, end: 40 };
+        let mut cursor = Cursor::new(mirror, source, 0, vec![abandoned(7), abandoned(8)]);
+        let mut fetch = |offsets, producer| {
+            let records = transactional(offsets, producer);
+            let response = Response { asked_ms: 0, records, log_start: 6, high_watermark: 40 };
+            let chunk = cursor.fetched(&response, None, 0);
+            (chunk.end, chunk.stop, cursor.fetch_offset())
+        };
+
+        assert_eq!(fetch(6..10, 9), (5, None, 10));
+        assert_eq!(fetch(10..20, 9), (5, None, 20));
+        assert_eq!(fetch(20..21, 8), (5, None, 6));
+        assert_eq!(fetch(6..10, 9), (6, None, 6), "the gap has the marker of producer 7");
     }
 
     #[test]

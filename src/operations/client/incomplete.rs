@@ -92,6 +92,7 @@ impl Cluster {
 
     /// Finds the brokers that do not respond, all at the same time. Later requests to them fail at once.
     pub async fn find_unreachable(&mut self) {
+        self.drop_closed();
         let ids: Vec<i32> = self.metadata.brokers.iter().map(|broker| broker.node_id.0).collect();
         let peers: Vec<_> = ids.iter().map(|id| self.peers.remove(id)).collect();
         let probes = join_all(ids.iter().zip(peers).map(|(id, peer)| self.probe(*id, peer))).await;

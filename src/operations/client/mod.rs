@@ -126,6 +126,12 @@ impl Cluster {
         self.coordinators.clear();
         self.hidden_coordinator_topics.clear();
         self.gaps = Gaps::default();
+        self.drop_closed();
+    }
+
+    /// Forgets the connections that brokers have closed. Otherwise a broker that has restarted would count as
+    /// unreachable.
+    fn drop_closed(&mut self) {
         self.peers.retain(|_, peer| peer.closed().now_or_never().is_none());
     }
 
@@ -253,6 +259,7 @@ impl Cluster {
 
     /// Connects at the same time to all `brokers` that have no connection yet. Returns the errors.
     async fn open_missing(&mut self, brokers: &[i32]) -> Vec<(i32, Error)> {
+        self.drop_closed();
         let missing: Vec<i32> = brokers.iter().copied().filter(|id| !self.peers.contains_key(id)).collect();
         let opened = join_all(missing.iter().map(|id| self.open(*id))).await;
 
