@@ -64,6 +64,11 @@ pub enum Owner {
 }
 
 impl Owner {
+    /// Fails if it has no key of this name.
+    pub fn check_key(self, name: &str) -> Result<(), AlterError> {
+        self.keys().0.get(name).map(drop).ok_or_else(|| unknown(self, name))
+    }
+
     /// The name of the key follows.
     fn unknown_key_message(self) -> String {
         format!("Unknown {} config name: ", self.keys().1)

@@ -13,7 +13,7 @@ use ketcd_base::types::Offset;
 use ketcd_broker::Broker;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each_partition};
-use ketcd_client::reports::{UNREADABLE_OFFSET, UNREADABLE_TAG};
+use ketcd_client::reports::{EMPTYING_TAG, UNREADABLE_OFFSET, UNREADABLE_TAG};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_replication::PartitionError;
 use ketcd_tier::TierError;
@@ -96,7 +96,7 @@ async fn delete(
 
     let log = partition.log();
     log.check_writable().map_err(PartitionError::from)?;
-    if !log.config().cleanup_delete {
+    if !log.config().cleanup_delete && !asked.unknown_tagged_fields.contains_key(&EMPTYING_TAG) {
         let message = "records of a topic can be deleted only if its cleanup.policy has \"delete\"";
         return Err(ApiError::new(ErrorCode::PolicyViolation, message));
     }

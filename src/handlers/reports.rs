@@ -7,7 +7,7 @@ use std::sync::{Arc, LazyLock};
 
 use futures_util::future::BoxFuture;
 use ketcd_base::types::mirror::MirrorMark;
-use ketcd_base::types::{BrokerId, TopicPartition};
+use ketcd_base::types::{BrokerId, Millis, TopicPartition};
 use ketcd_broker::admin::assignment::Hosts;
 use ketcd_broker::admin::configs::{broker_entity, entries};
 use ketcd_broker::controller::rebalance_preview;
@@ -17,9 +17,9 @@ use ketcd_broker::reports::{history, why};
 use ketcd_broker::{Broker, links, tiering};
 use ketcd_client::reports::{
     Argument, CLIENTS, ClientFilter, ClientList, DAMAGED, DELETED_TOPICS, DRAIN_PREVIEW, HISTORY, HOLES,
-    LIMITS, LINK, LOGS, LOSSES, LimitReport, MIRROR, NODES, OFFLINE_BROKERS, PROBLEMS, PROMOTED, PROMOTION,
-    PartitionReport, REBALANCE_PREVIEW, REBALANCES, REMOVALS, RESTORED_LOGS, Rebalance, RebalancePreview,
-    Report, STATUS, STRAYS, TIERS, WARNINGS, WHY, WRITER_SETTING_KEYS, WRITER_SETTINGS,
+    LIMITS, LINK, LOGS, LOSSES, LimitReport, MIRROR, NODES, OFFLINE_BROKERS, OFFSET_AGES, PROBLEMS, PROMOTED,
+    PROMOTION, PartitionReport, REBALANCE_PREVIEW, REBALANCES, REMOVALS, RESTORED_LOGS, Rebalance,
+    RebalancePreview, Report, STATUS, STRAYS, TIERS, WARNINGS, WHY, WRITER_SETTING_KEYS, WRITER_SETTINGS,
 };
 use ketcd_coordinator::group::shard::GroupShard;
 use ketcd_coordinator::runtime::AnyCoordinator as _;
@@ -51,6 +51,7 @@ pub(crate) static QUESTIONS: LazyLock<Vec<Question>> = LazyLock::new(|| {
         }),
         Question::new(&LIMITS, Scope::ClusterForAnyone, |asked, ()| limits(asked)),
         Question::new(&REBALANCES, Scope::Group, async |asked, ()| rebalances(&asked)),
+        Question::new(&OFFSET_AGES, Scope::Group, async |asked, ()| offset_ages(&asked)),
         Question::new(&REBALANCE_PREVIEW, Scope::Broker, |asked, ()| preview(asked, None)),
         Question::new(&DRAIN_PREVIEW, Scope::Broker, |asked, drained| preview(asked, Some(drained))),
         Question::of_peer(&LINK, |broker, probe| links::respond(&broker.cx, probe)),
@@ -128,6 +129,13 @@ impl Asked {
         // Kafka sends an empty message here.
         let unknown = || ApiError::new(ErrorCode::UnknownTopicOrPartition, "");
         self.image.topic(&self.resource).map(AsRef::as_ref).ok_or_else(unknown)
+    }
+
+    /// Reads the shard that has the group, and fails if this broker is not its coordinator.
+    fn inspect_group<T>(&self, read: impl FnOnce(&GroupShard) -> T) -> Result<T, ApiError> {
+        let groups = &self.broker.coordinators.group;
+        let inspected = groups.inspect_partition(groups.partition_of(&self.resource), read);
+        Ok(inspected.ok_or(ErrorCode::NotCoordinator)?.1)
     }
 }
 
@@ -282,10 +290,7 @@ fn writer_settings(asked: &Asked) -> Result<BTreeMap<String, String>, ApiError> 
 }
 
 fn rebalances(asked: &Asked) -> Result<Vec<Rebalance>, ApiError> {
-    let groups = &asked.broker.coordinators.group;
-    let of_group = |shard: &GroupShard| shard.rebalances_of(&asked.resource).map(|it| it.last.clone());
-    let inspected = groups.inspect_partition(groups.partition_of(&asked.resource), of_group);
-    let (_, last) = inspected.ok_or(ErrorCode::NotCoordinator)?;
+    let last = asked.inspect_group(|shard| shard.rebalances_of(&asked.resource).map(|it| it.last.clone()))?;
     let reports = last.into_iter().flatten().map(|it| Rebalance {
         at: why::time(it.at_ms),
         reason: it.reason.to_owned(),
@@ -293,6 +298,18 @@ fn rebalances(asked: &Asked) -> Result<Vec<Rebalance>, ApiError> {
         client_reason: it.client_reason.map(Into::into),
     });
     Ok(reports.collect())
+}
+
+fn offset_ages(asked: &Asked) -> Result<BTreeMap<String, BTreeMap<i32, Millis>>, ApiError> {
+    let now_ms = asked.broker.cx.clock.now_ms();
+    let mut ages = BTreeMap::<String, BTreeMap<_, _>>::new();
+    asked.inspect_group(|shard| {
+        for (topic, partition, since_ms) in shard.offsets().unchanged_since(&asked.resource) {
+            ages.entry(topic.to_string()).or_default().insert(partition, now_ms.saturating_sub(since_ms));
+        }
+    })?;
+    ages.retain(|topic, _| asked.access.sees_topic(topic));
+    Ok(ages)
 }
 
 /// Computes what a rebalance would move, or the drain of the broker `drained`.

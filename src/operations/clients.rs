@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::collections::btree_map::Entry;
 
 use ketcd_client::reports::{CLIENTS, ClientFilter, ClientIdentity, ClientReport};
+use ketcd_security::authorizer::ResourceType;
 
 use super::cluster::snapshot::fenced;
 use super::prelude::*;
@@ -18,7 +19,7 @@ pub struct Client {
 }
 
 /// The clients that a filter selects.
-#[derive(Debug)]
+#[derive(Debug, Serialize)]
 pub struct Clients {
     pub clients: Vec<Client>,
     /// The user has no rights on the cluster, and gets only its own clients.
@@ -46,7 +47,12 @@ pub async fn list(cluster: &mut Cluster, filter: &ClientFilter, broker: Option<i
             continue;
         };
         has_only_own |= list.has_only_own;
-        list.clients.into_iter().for_each(|report| add(&mut clients, id, report));
+        for mut report in list.clients {
+            for topics in [&mut report.writes, &mut report.reads] {
+                topics.retain(|topic| cluster.may_describe(ResourceType::Topic, topic));
+            }
+            add(&mut clients, id, report);
+        }
     }
     let offline_brokers =
         if broker.is_none() { fenced(cluster).await?.into_keys().collect() } else { Vec::new() };

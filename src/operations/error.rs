@@ -97,6 +97,18 @@ impl Error {
         self.code == Some(code)
     }
 
+    /// Whether the request that has failed with this error may have had its effect anyway, or may still have it.
+    pub fn may_have_had_effect(&self) -> bool {
+        let codes = [
+            ErrorCode::RequestTimedOut,
+            ErrorCode::NotEnoughReplicasAfterAppend,
+            ErrorCode::NotLeaderOrFollower,
+            ErrorCode::CoordinatorNotAvailable,
+            ErrorCode::NotCoordinator,
+        ];
+        self.kind == ErrorKind::Unreachable || codes.into_iter().any(|code| self.is(code))
+    }
+
     /// Sets the place.
     pub fn at(mut self, place: impl ToString) -> Self {
         self.place = Some(place.to_string());
@@ -207,11 +219,13 @@ const fn remedy_of(error: ErrorCode) -> Option<&'static str> {
         ErrorCode::InvalidReplicaAssignment => Some("list the brokers: ketcd cluster brokers"),
         ErrorCode::OffsetOutOfRange => Some("show the first and the last offsets: ketcd topic describe NAME"),
         ErrorCode::TransactionalIdNotFound => Some("list the transactional ids: ketcd txn list"),
-        ErrorCode::LeaderNotAvailable
-        | ErrorCode::CoordinatorNotAvailable
-        | ErrorCode::EligibleLeadersNotAvailable => {
+        ErrorCode::LeaderNotAvailable | ErrorCode::EligibleLeadersNotAvailable => {
             Some("a partition has no leader; find out why: ketcd cluster health")
         }
+        ErrorCode::CoordinatorNotAvailable => Some(
+            "the coordinator's partition has no leader, or too few of its brokers are running; find out why: \
+             ketcd cluster health",
+        ),
         ErrorCode::ThrottlingQuotaExceeded => Some("try again later, or raise the quota: ketcd quota list"),
         _ => None,
     }

@@ -13,6 +13,7 @@
 //! | [`group`], [`txn`] | groups and their offsets; transactions |
 //! | [`acl`], [`user`] | ACLs; users with SCRAM credentials |
 //! | [`clients`], [`history`], [`limits`] | who uses the cluster; who has changed it; the limits of prefixes |
+//! | [`hidden`] | the names of topics that a user may not see |
 //! | [`wait`] | waiting for a cluster, with a time limit |
 //!
 //! Begin reading at [`error`](mod@error), and then read [`client`].
@@ -28,6 +29,7 @@ pub mod clients;
 pub mod cluster;
 pub mod error;
 pub mod group;
+pub mod hidden;
 pub mod history;
 pub mod limits;
 pub mod prelude;

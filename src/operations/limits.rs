@@ -31,6 +31,9 @@ pub async fn list(cluster: &mut Cluster) -> Outcome<Vec<PrefixLimits>> {
     let unmeasured =
         |report| PrefixLimits { report: LimitReport { bytes: 0, ..report }, fullest_broker: None };
     let mut prefixes: Vec<_> = of_bootstrap_broker(cluster).await?.into_iter().map(unmeasured).collect();
+    if prefixes.is_empty() {
+        return Ok(prefixes);
+    }
 
     let brokers = cluster.brokers().await?;
     cluster.find_unreachable().await;

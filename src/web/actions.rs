@@ -9,7 +9,6 @@ use axum::routing::post;
 use axum::{Json, Router};
 use ketcd_client::requests::topics;
 use ketcd_operations::group::seek::{self, Move};
-use ketcd_operations::prelude::*;
 use ketcd_operations::topic;
 use ketcd_records::produce::single::Record;
 use ketcd_security::authorizer::{Operation, ResourceType};
@@ -17,6 +16,8 @@ use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{ApiResult, check_groups_exist, respond};
+use super::permitted::Action;
+use super::records::position;
 use super::visitor::Visitor;
 use super::{HttpFailure, WebState};
 
@@ -29,8 +30,7 @@ pub fn routes() -> Router<Arc<WebState>> {
 }
 
 async fn produce(visitor: Visitor, Json(record): Json<Record>) -> ApiResult {
-    visitor.may_act()?;
-    visitor.may(Operation::Write, ResourceType::Topic, &record.topic)?;
+    Action::Produce.check(&visitor, &record.topic)?;
     let registry = visitor.web.decoder(visitor.broker.broker_config());
     respond(visitor, async move |cluster| record.send(cluster, &registry).await).await
 }
@@ -46,7 +46,7 @@ struct NewTopic {
 }
 
 async fn create(visitor: Visitor, Json(new): Json<NewTopic>) -> ApiResult {
-    visitor.may_act()?;
+    Action::Create.check(&visitor, &new.topic)?;
     let wanted = topics::new_topic(
         &new.topic,
         new.partitions.unwrap_or(-1),
@@ -72,9 +72,10 @@ struct Target {
 
 async fn preview(visitor: Visitor, Json(Target { group, topic, partition, to }): Json<Target>) -> ApiResult {
     may_reset(&visitor, &group, [topic.as_str()])?;
-    let to = to.parse().map_err(|why| Error::invalid(format!("{to:?} is not a position: {why}")))?;
+    let to = position(&to)?;
     respond(visitor, async move |cluster| {
-        seek::preview(cluster, &group, &topic, partition.as_slice(), to).await
+        let moves = seek::preview(cluster, &group, &topic, partition.as_slice(), to).await?;
+        Ok(json!({ "moves": moves, "time_ms": to.since() }))
     })
     .await
 }
@@ -102,8 +103,7 @@ fn may_reset<'a>(
     group: &str,
     topics: impl IntoIterator<Item = &'a str>,
 ) -> Result<(), HttpFailure> {
-    visitor.may_act()?;
-    visitor.may(Operation::Read, ResourceType::Group, group)?;
+    Action::Reset.check(visitor, group)?;
     topics.into_iter().try_for_each(|topic| visitor.may(Operation::Read, ResourceType::Topic, topic))?;
     check_groups_exist(visitor, group)
 }

@@ -8,13 +8,15 @@ use axum::extract::Query;
 use axum::http::{HeaderValue, header};
 use axum::response::{IntoResponse as _, Response};
 use axum::routing::get;
+use ketcd_client::reports::{ClientFilter, HistoryFilter};
 use ketcd_client::requests::acls::Filter;
 use ketcd_client::requests::configs::Resource;
 use ketcd_coordinator::group::OFFSETS_TOPIC;
+use ketcd_operations::hidden::names_hidden_topic;
 use ketcd_operations::prelude::*;
 use ketcd_operations::topic::list::ListQuery;
 use ketcd_operations::topic::usage::UsageQuery;
-use ketcd_operations::{acl, cluster, group, topic, user, why};
+use ketcd_operations::{acl, clients, cluster, group, history, limits, topic, user, why};
 use ketcd_security::authorizer::{CLUSTER, Operation, ResourceType};
 use percent_encoding::{NON_ALPHANUMERIC, utf8_percent_encode};
 use serde::Deserialize;
@@ -26,6 +28,9 @@ use super::{HttpFailure, WebState, records};
 /// Has the causes why a response is incomplete, each percent-encoded, separated by commas. The body keeps the
 /// form of its command.
 const INCOMPLETE_HEADER: &str = "ketcd-incomplete";
+
+/// The number of entries of the history, unless a request asks for another.
+const HISTORY_ENTRIES: usize = 100;
 
 pub type ApiResult = Result<Response, HttpFailure>;
 
@@ -49,6 +54,9 @@ pub fn routes() -> Router<Arc<WebState>> {
             }),
         )
         .route("/users", get(|visitor| about_access(visitor, user::all)))
+        .route("/clients", get(list_clients))
+        .route("/history", get(read_history))
+        .route("/limits", get(|visitor| respond(visitor, limits::list)))
 }
 
 /// Whether records per second are counted, which takes a second.
@@ -152,10 +160,45 @@ async fn last_change(visitor: Visitor, Query(of): Query<Partition>) -> ApiResult
 
 async fn one_group(visitor: Visitor, Query(Group { group }): Query<Group>) -> ApiResult {
     check_groups_exist(&visitor, &group)?;
+    let permissions = visitor.permissions();
     respond(visitor, async move |cluster| {
-        Ok([group::rebalances::describe_with_rebalances(cluster, &group).await?])
+        let mut described = group::rebalances::describe_with_rebalances(cluster, &group).await?;
+        let is_hidden = |name: &str| {
+            let permissions = permissions.as_ref()?;
+            permissions.image.topic(name).map(|_| !permissions.sees_topic(name))
+        };
+        for rebalance in described.rebalances.iter_mut().flatten() {
+            rebalance.client_reason.take_if(|reason| names_hidden_topic(reason, is_hidden));
+        }
+        Ok([described])
     })
     .await
+}
+
+/// The other brokers do not know the user, so this one narrows the filter as they would.
+async fn list_clients(visitor: Visitor, Query(mut filter): Query<ClientFilter>) -> ApiResult {
+    visitor.is_known("see the clients")?;
+    filter.topic.iter().try_for_each(|topic| visitor.may(Operation::Describe, ResourceType::Topic, topic))?;
+    if filter.user.is_some() && filter.user != visitor.user {
+        visitor.may_see_users()?;
+    }
+    let has_only_own = visitor.may_see_users().is_err();
+    if has_only_own {
+        filter.user.clone_from(&visitor.user);
+    }
+    respond(visitor, async move |cluster| {
+        Ok(clients::Clients { has_only_own, ..clients::list(cluster, &filter, None).await? })
+    })
+    .await
+}
+
+async fn read_history(visitor: Visitor, Query(mut filter): Query<HistoryFilter>) -> ApiResult {
+    visitor.is_known("see the history")?;
+    visitor.may_see_users()?;
+    if filter.most == 0 {
+        filter.most = HISTORY_ENTRIES;
+    }
+    respond(visitor, async move |cluster| history::read(cluster, &filter).await).await
 }
 
 async fn lag(visitor: Visitor, Query(GroupAndTopic { group, topic }): Query<GroupAndTopic>) -> ApiResult {

@@ -69,7 +69,7 @@ impl Clusters {
                 let first =
                     in_process::connect_as(broker, visitor.login(), *address, WEB_UI_CLIENT_ID, TIMEOUT)
                         .await?;
-                cluster.resume(first, broker.auth.permissions(&visitor.login(), *address).map(may_describe));
+                cluster.resume(first, visitor.permissions().map(may_describe));
                 // After an error the connections are closed: a late response may still come on one.
                 let json = question(&mut cluster).await?;
                 let gaps = std::mem::take(&mut cluster.gaps);

@@ -12,11 +12,11 @@ use ketcd_client::requests::configs::Resource;
 use ketcd_client::requests::topics;
 use ketcd_operations::prelude::*;
 use ketcd_operations::{group, topic};
-use ketcd_security::authorizer::{CLUSTER, Operation, ResourceType};
 use serde::Deserialize;
 use serde_json::json;
 
 use super::api::{ApiResult, check_groups_exist, respond};
+use super::permitted::Action;
 use super::visitor::Visitor;
 use super::{HttpFailure, WebState};
 
@@ -58,8 +58,7 @@ async fn empty_topic(
     visitor: Visitor,
     Json(ConfirmedTopic { topic, confirm }): Json<ConfirmedTopic>,
 ) -> ApiResult {
-    let permission = || visitor.may(Operation::Delete, ResourceType::Topic, &topic);
-    begin(&visitor, "empty a topic", &topic, &confirm, permission)?;
+    begin(&visitor, Action::EmptyTopic, "empty a topic", &topic, &confirm)?;
 
     respond(visitor, async move |cluster| topic::trim::empty(cluster, &topic).await).await
 }
@@ -68,12 +67,7 @@ async fn delete_topic(
     visitor: Visitor,
     Json(ConfirmedTopic { topic, confirm }): Json<ConfirmedTopic>,
 ) -> ApiResult {
-    // As in Kafka, the permission on the cluster covers all topics.
-    let permission = || {
-        let on_cluster = visitor.may(Operation::Delete, ResourceType::Cluster, CLUSTER);
-        on_cluster.or_else(|_| visitor.may(Operation::Delete, ResourceType::Topic, &topic))
-    };
-    begin(&visitor, "delete a topic", &topic, &confirm, permission)?;
+    begin(&visitor, Action::DeleteTopic, "delete a topic", &topic, &confirm)?;
 
     respond(visitor, async move |cluster| {
         for result in topics::delete(&mut cluster.first, std::slice::from_ref(&topic), &[]).await?.responses {
@@ -89,12 +83,13 @@ async fn alter_topic(
     visitor: Visitor,
     Json(ConfirmedSettings { topic, confirm, configs }): Json<ConfirmedSettings>,
 ) -> ApiResult {
-    let permission = || visitor.may(Operation::AlterConfigs, ResourceType::Topic, &topic);
-    begin(&visitor, "change the settings of a topic", &topic, &confirm, permission)?;
+    begin(&visitor, Action::AlterTopic, "change the settings of a topic", &topic, &confirm)?;
 
     respond(visitor, async move |cluster| {
-        let changes = configs.iter().map(|(key, value)| (key.as_str(), value.as_deref()));
-        cluster.alter_configs(&Resource::Topic(topic.clone()), changes).await?;
+        let resource = Resource::Topic(topic.clone());
+        let changes: Vec<_> = configs.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect();
+        cluster.check_removals(&resource, &changes).await?;
+        cluster.alter_configs(&resource, changes).await?;
         Ok(json!({ "name": topic }))
     })
     .await
@@ -104,8 +99,7 @@ async fn delete_group(
     visitor: Visitor,
     Json(ConfirmedGroup { group, confirm }): Json<ConfirmedGroup>,
 ) -> ApiResult {
-    let permission = || visitor.may(Operation::Delete, ResourceType::Group, &group);
-    begin(&visitor, "delete a group", &group, &confirm, permission)?;
+    begin(&visitor, Action::DeleteGroup, "delete a group", &group, &confirm)?;
     check_groups_exist(&visitor, &group)?;
 
     respond(visitor, async move |cluster| {
@@ -119,20 +113,20 @@ async fn delete_group(
 /// comes before the action, because a closed tab ends the request but not its effect.
 fn begin(
     visitor: &Visitor,
-    action: &str,
+    action: Action,
+    wish: &str,
     name: &str,
     confirm: &str,
-    permission: impl FnOnce() -> Result<(), HttpFailure>,
 ) -> Result<(), HttpFailure> {
-    visitor.may_destroy()?;
+    action.check_settings(visitor)?;
 
     let user = visitor.user.as_deref();
     let address = visitor.address;
     let logged_name = shortened(name, LOGGED_CHARS_MAX);
-    if let Err(refusal) = permission() {
+    if let Err(refusal) = action.check_acls(visitor, name) {
         info!(
             user, %address, name = logged_name.as_ref(),
-            "the ACLs do not allow a user of the web UI to {action}"
+            "the ACLs do not allow a user of the web UI to {wish}"
         );
         return Err(refusal);
     }
@@ -140,6 +134,6 @@ fn begin(
     if confirm != name {
         return Err(Error::invalid(format!("nothing was done: type the name {name:?} to confirm")).into());
     }
-    info!(user, %address, name = logged_name.as_ref(), "a user of the web UI asks to {action}");
+    info!(user, %address, name = logged_name.as_ref(), "a user of the web UI asks to {wish}");
     Ok(())
 }

@@ -6,10 +6,10 @@
 //!
 //! | module | subject |
 //! |---|---|
-//! | [`api`], [`records`] | the routes that read; searching records |
+//! | [`api`], [`records`], [`starts`] | the routes that read; searching records, and where that begins |
 //! | [`actions`], [`destructive`] | the routes that change something; the routes that can delete data |
 //! | [`login`], [`sessions`] | logging in and out, and the sessions of users |
-//! | [`visitor`] | what the sender of a request may see and do |
+//! | [`visitor`], [`permitted`] | what the sender of a request may see, and which actions it may take |
 //! | [`clusters`] | the threads and connections that serve the requests |
 //! | [`static_files`] | the files for the browser, which are compiled into the program |
 //!
@@ -25,8 +25,10 @@ mod api;
 mod clusters;
 mod destructive;
 mod login;
+mod permitted;
 mod records;
 mod sessions;
+mod starts;
 mod static_files;
 mod visitor;
 
@@ -133,26 +135,34 @@ pub struct HttpFailure {
     status: StatusCode,
     error: String,
     help: Vec<String>,
+    /// Whether an action may have happened although it has failed.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    is_in_doubt: bool,
 }
 
 impl HttpFailure {
     fn new(status: StatusCode, error: impl Into<String>) -> Self {
-        Self { status, error: error.into(), help: Vec::new() }
+        Self { status, error: error.into(), help: Vec::new(), is_in_doubt: false }
     }
 }
 
 impl From<Error> for HttpFailure {
     fn from(error: Error) -> Self {
-        let (status, help) = match error.kind {
-            ErrorKind::InvalidInput => (StatusCode::BAD_REQUEST, error.remedies),
-            // The help of these errors names command line options, which the web UI does not have.
-            ErrorKind::Unreachable | ErrorKind::Temporary => (StatusCode::SERVICE_UNAVAILABLE, Vec::new()),
-            ErrorKind::Internal => (StatusCode::INTERNAL_SERVER_ERROR, error.remedies),
+        let status = match error.kind {
+            ErrorKind::InvalidInput => StatusCode::BAD_REQUEST,
+            ErrorKind::Unreachable | ErrorKind::Temporary => StatusCode::SERVICE_UNAVAILABLE,
+            ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,
             ErrorKind::Failed | ErrorKind::InvalidConfig | ErrorKind::Differs | ErrorKind::OutputClosed => {
-                (StatusCode::UNPROCESSABLE_ENTITY, error.remedies)
+                StatusCode::UNPROCESSABLE_ENTITY
             }
         };
-        Self { status, error: error.cause, help }
+        let is_in_doubt = error.may_have_had_effect();
+        // The web UI has neither the options nor the connections of the command line.
+        let applies = |remedy: &String| {
+            error.kind != ErrorKind::Unreachable && !remedy.split(' ').any(|word| word.starts_with('-'))
+        };
+        let help = error.remedies.into_iter().filter(applies).collect();
+        Self { status, error: error.cause, help, is_in_doubt }
     }
 }
 

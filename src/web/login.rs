@@ -3,7 +3,7 @@
 use std::net::SocketAddr;
 use std::sync::Arc;
 
-use axum::extract::{ConnectInfo, DefaultBodyLimit, State};
+use axum::extract::{ConnectInfo, DefaultBodyLimit, Query, State};
 use axum::http::StatusCode;
 use axum::routing::get;
 use axum::{Json, Router};
@@ -16,6 +16,7 @@ use ketcd_security::sasl::Mechanism;
 use serde::Deserialize;
 use serde_json::json;
 
+use super::permitted::Action;
 use super::sessions::{Attempt, Session};
 use super::visitor::{RecordAccess, Visitor, why_no_login};
 use super::{HttpFailure, WebState};
@@ -35,27 +36,33 @@ struct Access {
     logged_in_as: Option<String>,
     /// Whether a login would show or allow more.
     offers_login: bool,
-    /// Whether the visitor may change something.
-    actions: bool,
-    /// Whether the visitor may also delete something, and change settings.
-    destructive_actions: bool,
+    /// The actions that the visitor may take for the [`Subject`].
+    actions: Vec<Action>,
     /// Whether the visitor may see the brokers and the health.
     overview: bool,
 }
 
-async fn describe(visitor: Visitor) -> Json<Access> {
+/// The topic or the group that the page shows.
+#[derive(Default, Deserialize)]
+struct Subject {
+    topic: Option<String>,
+    group: Option<String>,
+}
+
+async fn describe(visitor: Visitor, Query(Subject { topic, group }): Query<Subject>) -> Json<Access> {
     let keys = visitor.broker.broker_config();
-    let actions = visitor.may_act().is_ok();
-    let gives_more = visitor.is_known("").is_err() || keys.admin_actions_enable && !actions;
-    let offers_login = gives_more && why_no_login(keys, visitor.address).is_none();
-    let overview = visitor.may_see_brokers().is_ok();
+    let gives_more = visitor.is_known("").is_err() || keys.admin_actions_enable && visitor.may_act().is_err();
+    let (candidates, name) = match (topic, group) {
+        (Some(topic), _) => (&Action::OF_TOPIC[..], topic),
+        (_, Some(group)) => (&Action::OF_GROUP[..], group),
+        _ => (&[Action::Create][..], String::new()),
+    };
     Json(Access {
         records: visitor.record_access(),
-        destructive_actions: visitor.may_destroy().is_ok(),
+        offers_login: gives_more && why_no_login(keys, visitor.address).is_none(),
+        actions: candidates.iter().copied().filter(|it| it.check(&visitor, &name).is_ok()).collect(),
+        overview: visitor.may_see_brokers().is_ok(),
         logged_in_as: visitor.user,
-        offers_login,
-        actions,
-        overview,
     })
 }
 
@@ -102,5 +109,5 @@ async fn log_in(
 async fn log_out(mut visitor: Visitor) -> Json<Access> {
     visitor.web.sessions.lock().end(&visitor.session);
     visitor.user = None;
-    describe(visitor).await
+    describe(visitor, Query::default()).await
 }

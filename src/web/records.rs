@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use ketcd_base::types::Millis;
 use ketcd_operations::client::no_such_partition;
-use ketcd_operations::client::offsets::{END, START};
 use ketcd_operations::client::start::{Position, Start};
 use ketcd_operations::prelude::*;
 use ketcd_records::search::filter::{Filter, Part};
@@ -14,6 +14,8 @@ use ketcd_records::search::{BYTES_MAX, Finder, RECORDS_MAX};
 use ketcd_schemas::Decoder;
 use serde::Deserialize;
 use serde_json::value::RawValue;
+
+use super::starts::Starts;
 
 /// The query of `/api/records`.
 #[derive(Debug, Deserialize)]
@@ -36,10 +38,12 @@ pub struct Search {
     next: Option<String>,
     /// The `previous` of a response: the records before it.
     previous: Option<String>,
+    /// The `seeking` of a response: the time in `from` is looked for from there on.
+    seeking: Option<String>,
     limit: Option<usize>,
 }
 
-#[derive(Debug, Serialize)]
+#[derive(Debug, Default, Serialize)]
 pub struct Found {
     /// The records that were found, oldest first, in the format of `ketcd topic consume -o json`.
     records: Vec<Box<RawValue>>,
@@ -49,6 +53,15 @@ pub struct Found {
     /// Where newer and where older records continue: `PARTITION:OFFSET,...`.
     next: String,
     previous: String,
+    /// How far the first records of the time in `from` have been looked for, if they are not found yet. The
+    /// response then has no records.
+    seeking: Option<String>,
+    /// The time that `from` stands for.
+    from_ms: Option<Millis>,
+    /// Why `from` may be a mistake.
+    hint: Option<String>,
+    /// The number of offsets after the `next` of the request that were deleted meanwhile.
+    deleted: i64,
     at_end: bool,
     at_start: bool,
     /// Partitions without a leader.
@@ -67,14 +80,49 @@ type Offsets = BTreeMap<i32, i64>;
 
 impl Search {
     pub async fn run(self, cluster: &mut Cluster, decoder: Option<Arc<Decoder>>) -> Outcome<Found> {
-        let from = self.start()?;
-        let mut next = offsets(self.next.as_deref())?;
-        let mut previous = offsets(self.previous.as_deref())?;
+        let from = self.from.as_deref().filter(|from| *from != "newest").map(position).transpose()?;
         let filter = Filter::new(self.word.as_deref(), self.part, self.name.clone(), self.exact)?;
         let topic = self.partitions(cluster).await?;
-        let (positions, failed) = positions(cluster, &topic, from.unwrap_or(Start::End)).await;
+        let mut starts = Starts::look_up(cluster, &topic, from.unwrap_or(Start::End)).await;
+        let from_ms = from.and_then(Start::since);
+        let topic_id = topic.topic_id.to_string();
+
+        if let Some(since) = from_ms.filter(|_| self.next.is_none() && self.previous.is_none())
+            && !starts.seek(cluster, &topic, since, &offsets(self.seeking.as_deref())?).await
+        {
+            let reached = starts.positions.iter().map(|(index, it)| (*index, it.offset)).collect();
+            let left = starts.positions.values().map(|it| it.end.abs_diff(it.offset)).sum();
+            return Ok(Found {
+                seeking: Some(text_of(&reached)),
+                left,
+                from_ms,
+                topic_id,
+                ..Found::default()
+            });
+        }
+
+        let hint = from.and_then(|from| starts.hint(from));
         let direction =
             if from.is_some() && self.previous.is_none() { Direction::Newer } else { Direction::Older };
+        let read = self.read_page(cluster, &topic, direction, starts, (filter, decoder)).await?;
+        Ok(Found { from_ms, hint, topic_id, ..read })
+    }
+
+    /// Reads one page in `direction`, from where the request continues, or else from `starts`.
+    async fn read_page(
+        &self,
+        cluster: &mut Cluster,
+        topic: &MetadataResponseTopic,
+        direction: Direction,
+        Starts { positions, failed }: Starts,
+        (filter, decoder): (Option<Filter>, Option<Arc<Decoder>>),
+    ) -> Outcome<Found> {
+        let mut next = offsets(self.next.as_deref())?;
+        let mut previous = offsets(self.previous.as_deref())?;
+        let deleted = positions
+            .iter()
+            .filter_map(|(index, it)| Some(it.start.saturating_sub(*next.get(index)?).max(0)));
+        let deleted = deleted.fold(0, i64::saturating_add);
         let ways = positions.iter().map(|(index, &Position { start, offset, end })| {
             let within = |given: &Offsets, otherwise: i64| {
                 given.get(index).unwrap_or(&otherwise).to_owned().clamp(start, end)
@@ -91,7 +139,7 @@ impl Search {
         let room = (self.limit.map_or(RECORDS_MAX, |limit| limit.min(RECORDS_MAX)), BYTES_MAX);
         let page = Page::new(direction, ways.clone(), room);
         let finder = Finder { page, filter, decoder, failed, too_large: Vec::new(), undecoded: None };
-        let Finder { page, failed, too_large, undecoded, .. } = finder.fill(cluster, &topic).await?;
+        let Finder { page, failed, too_large, undecoded, .. } = finder.fill(cluster, topic).await?;
         let finished = page.finish();
         let (ahead, behind) = if direction == Direction::Newer {
             (&mut next, &mut previous)
@@ -118,14 +166,9 @@ impl Search {
             failed: failed.into_iter().collect(),
             too_large,
             undecoded,
-            topic_id: topic.topic_id.to_string(),
+            deleted,
+            ..Found::default()
         })
-    }
-
-    /// `None`: the newest records.
-    fn start(&self) -> Outcome<Option<Start>> {
-        let Some(from) = self.from.as_deref().filter(|from| *from != "newest") else { return Ok(None) };
-        from.parse().map(Some).map_err(|why| Error::invalid(format!("{from:?} is not a position: {why}")))
     }
 
     /// The topic with only the partitions to read.
@@ -140,39 +183,9 @@ impl Search {
     }
 }
 
-/// The position in each partition with a leader, or why it is unknown.
-async fn positions(
-    cluster: &mut Cluster,
-    topic: &MetadataResponseTopic,
-    from: Start,
-) -> (BTreeMap<i32, Position>, BTreeMap<i32, String>) {
-    let topics = std::slice::from_ref(topic);
-    let isolation = cluster.isolation;
-    let ends = cluster.offsets_of(topics, END, isolation).await;
-    let mut newer = BTreeMap::new();
-    if let Some(since) = from.since() {
-        newer = cluster.offsets_of(topics, since, isolation).await;
-    }
-    let mut starts = cluster.offsets_of(topics, START, isolation).await;
-    let mut positions = BTreeMap::new();
-    let mut failed = BTreeMap::new();
-    for (key, end) in ends {
-        let position = async {
-            let start = from.log_start(starts.remove(&key))?;
-            let end = match end {
-                Ok(end) => end,
-                Err(error) => cluster.high_watermark(topic, key.1, start).await.ok_or(error)?,
-            };
-            let newer = newer.remove(&key).transpose()?;
-            let end = end.max(start);
-            Outcome::Ok(Position { start, offset: from.offset(start, newer, end), end })
-        };
-        match position.await {
-            Ok(position) => positions.extend([(key.1, position)]),
-            Err(error) => failed.extend([(key.1, error.cause)]),
-        }
-    }
-    (positions, failed)
+/// Reads a position as `ketcd topic consume --from` does.
+pub fn position(text: &str) -> Outcome<Start> {
+    text.parse().map(Start::fixed).map_err(|why| Error::invalid(format!("{text:?} is not a position: {why}")))
 }
 
 fn offsets(text: Option<&str>) -> Outcome<Offsets> {

@@ -19,15 +19,20 @@ const FILES: &[(&str, &str)] = files![
     "actions.js",
     "address.js",
     "api.js",
+    "clients.js",
     "destructive.js",
     "dom.js",
     "format.js",
     "groups.js",
+    "history.js",
     "icon.svg",
+    "limits.js",
     "main.js",
     "overview.js",
     "partitions.js",
     "plot.js",
+    "record.js",
+    "record-search.js",
     "record-table.js",
     "records.js",
     "settings.js",
@@ -65,6 +70,6 @@ mod tests {
 
     #[test]
     fn page_is_small_without_compression() {
-        assert!(INDEX.len() + FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 175_000);
+        assert!(INDEX.len() + FILES.iter().map(|(_, text)| text.len()).sum::<usize>() < 200_000);
     }
 }

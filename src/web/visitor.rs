@@ -8,6 +8,7 @@ use axum::http::StatusCode;
 use axum::http::request::Parts;
 use axum::response::{IntoResponse as _, Response};
 use ketcd_broker::Broker;
+use ketcd_broker::auth::permissions::Permissions;
 use ketcd_broker::auth::users;
 use ketcd_config::BrokerConfig;
 use ketcd_operations::prelude::*;
@@ -83,10 +84,14 @@ impl Visitor {
         self.user.as_deref().map_or_else(Login::of_this_broker, |user| Login::of(Principal::user(user)))
     }
 
+    /// `None` if the visitor may do everything.
+    pub fn permissions(&self) -> Option<Permissions> {
+        self.broker.auth.permissions(&self.login(), self.address)
+    }
+
     /// Fails if the current ACLs do not allow it to the user who has logged in.
     pub fn may(&self, operation: Operation, kind: ResourceType, name: &str) -> Result<(), HttpFailure> {
-        let permissions = self.broker.auth.permissions(&self.login(), self.address);
-        if permissions.is_none_or(|permissions| permissions.allows(operation, kind, name)) {
+        if self.permissions().is_none_or(|permissions| permissions.allows(operation, kind, name)) {
             return Ok(());
         }
         let user = self.user.as_deref().unwrap_or_default();
@@ -99,6 +104,17 @@ impl Visitor {
             StatusCode::FORBIDDEN,
             format!("the ACLs do not allow user {user:?} to {wanted}"),
         ))
+    }
+
+    /// Whether there can be a topic for which the ACLs allow `operation`.
+    pub fn may_for_some_topic(&self, operation: Operation) -> bool {
+        self.permissions().is_none_or(|permissions| permissions.allows_some(operation, ResourceType::Topic))
+    }
+
+    /// Fails unless the ACLs let the visitor see what other users do.
+    pub fn may_see_users(&self) -> Result<(), HttpFailure> {
+        self.may(Operation::Describe, ResourceType::Cluster, CLUSTER)?;
+        self.may_see_brokers()
     }
 
     pub fn may_see_brokers(&self) -> Result<(), HttpFailure> {

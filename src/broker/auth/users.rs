@@ -34,11 +34,12 @@ pub fn verifier(image: &ClusterImage, hash: Hash, user: &str) -> Option<Verifier
     Verifier::parse(entries.get(Mechanism::Scram(hash).name())?)
 }
 
-/// The credential for authentication with SASL/PLAIN.
+/// The credential for authentication with SASL/PLAIN and in the web UI: the one that was set last, or the
+/// remaining one if that was deleted.
 pub fn plain_verifier(image: &ClusterImage, user: &str) -> Option<(Hash, Verifier)> {
-    let entries = image.config(&ConfigEntity::User(user.to_owned()))?;
-    let Mechanism::Scram(hash) = Mechanism::named(entries.get(PLAIN_ENTRY)?)? else { return None };
-    Some((hash, Verifier::parse(entries.get(Mechanism::Scram(hash).name())?)?))
+    let last = image.config(&ConfigEntity::User(user.to_owned()))?.get(PLAIN_ENTRY);
+    let is_meant = |hash: &Hash| last.is_none_or(|last| last == Mechanism::Scram(*hash).name());
+    Hash::ALL.into_iter().filter(is_meant).find_map(|hash| Some((hash, verifier(image, hash, user)?)))
 }
 
 /// All users with their credentials. A deleted user of `scram.initial.users` is listed with none.

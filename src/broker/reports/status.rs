@@ -44,7 +44,8 @@ impl Traffic {
 impl Reports {
     pub fn status(&self) -> Status {
         let traffic = self.traffic.0.lock().iter().copied().collect();
-        Status { version: env!("CARGO_PKG_VERSION").to_owned(), traffic }
+        let topics = Some(self.cx.image().topics.len());
+        Status { version: env!("CARGO_PKG_VERSION").to_owned(), traffic, topics }
     }
 
     /// Returns the machine (`broker.node`) of each registered broker that has named its machine, by broker

@@ -1,6 +1,6 @@
 //! `ketcd cluster traffic`: shows records and bytes per second.
 
-use ketcd_operations::cluster::traffic::traffic;
+use ketcd_operations::cluster::traffic::{Total, traffic};
 
 use crate::prelude::*;
 
@@ -10,7 +10,8 @@ Examples:
   ketcd cluster traffic
   ketcd cluster traffic -o json | jq '.[-1].records_in'
 
-A broker keeps its samples in memory: those of a broker that has stopped are missing in the sums.")]
+A broker keeps its samples in memory, so they are lost when it stops. The column WITHOUT names the brokers \
+that a sum lacks.")]
 pub struct TrafficArgs {
     #[command(flatten)]
     common: CommonArgs,
@@ -20,15 +21,16 @@ pub struct TrafficArgs {
 pub async fn run(args: TrafficArgs) -> Outcome {
     let mut cluster = connect(&args.common.connect).await?;
     let samples = traffic(&mut cluster).await?;
-    let table = Table::new(&["TIME", "RECORDS/S IN", "BYTES/S IN", "RECORDS/S OUT", "BYTES/S OUT"]);
+    let table =
+        Table::new(&["TIME", "RECORDS/S IN", "BYTES/S IN", "RECORDS/S OUT", "BYTES/S OUT", "WITHOUT"]);
     args.common.output.list(
         &samples,
         table.if_empty("no samples yet: a broker takes one every 5 s"),
-        |it| {
+        |Total { sample: it, missing_brokers }| {
             let time = jiff::Timestamp::from_millisecond(it.at_ms).ok().map(|time| time.to_string());
             let rates = [it.records_in, it.bytes_in, it.records_out, it.bytes_out];
             let [records_in, bytes_in, records_out, bytes_out] = rates.map(|rate| format!("{rate:.1}"));
-            json!([time, records_in, bytes_in, records_out, bytes_out])
+            json!([time, records_in, bytes_in, records_out, bytes_out, missing_brokers])
         },
     )?;
     cluster.gaps.check()

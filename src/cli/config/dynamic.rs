@@ -141,6 +141,7 @@ pub async fn unset(args: UnsetArgs) -> Outcome {
 
     let resource = args.resource.resource();
     let changes: Vec<_> = args.keys.iter().map(|key| (key.as_str(), None)).collect();
+    cluster.check_removals(&resource, &changes).await?;
     if let Some(question) = args.loss.question(&mut cluster, &resource, &changes).await? {
         confirm(false, &question)?;
     }

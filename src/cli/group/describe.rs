@@ -88,6 +88,7 @@ mod tests {
 
     fn group() -> Group {
         Group {
+            has_hidden_topics: false,
             group: "billing".to_owned(),
             kind: "consumer",
             state: "Reconciling".to_owned(),

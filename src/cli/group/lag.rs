@@ -2,8 +2,8 @@
 
 use std::collections::BTreeSet;
 
-use ketcd_operations::group::lag::PartitionLag;
 use ketcd_operations::group::lag::{GroupLag, lags};
+use ketcd_operations::group::partition_lag::{Consumer, PartitionLag};
 
 use crate::prelude::*;
 
@@ -17,7 +17,7 @@ Examples:
 
 END is the high watermark. Without a committed offset or a leader, the lag is unknown. BEHIND is the age of \
 the first unread record. In a share group, COMMITTED is the oldest unfinished record, and LAG counts the \
-unfinished ones.")]
+unfinished ones. The lines below the table name the partitions in which something is wrong.")]
 pub struct LagArgs {
     /// Names of the groups [default: all]
     #[arg(value_name = "GROUP")]
@@ -70,18 +70,14 @@ fn page(groups: &[GroupLag], format: Format) -> Screen {
             (Format::Plain, lag) => (json!(lag), json!(it.behind_ms)),
             (_, lag) => (lag.map_or(json!("unknown"), |lag| json!(lag)), json!(it.behind_ms.map(age))),
         };
-        json!([
-            group,
-            it.topic,
-            it.partition,
-            it.committed,
-            it.end,
-            lag,
-            it.client,
-            it.host,
-            it.member,
-            behind
-        ])
+        let of_consumers = |field: fn(&Consumer) -> &Option<String>| {
+            let all = std::iter::once(&it.consumer).chain(&it.other_consumers);
+            it.consumer.member.as_ref().map(|_| words::list(all.filter_map(|one| field(one).as_ref())))
+        };
+        let client = of_consumers(|one| &one.client);
+        let host = of_consumers(|one| &one.host);
+        let member = of_consumers(|one| &one.member);
+        json!([group, it.topic, it.partition, it.committed, it.end, lag, client, host, member, behind])
     });
     let mut page = table.render(format);
     if format != Format::Plain {
@@ -89,9 +85,21 @@ fn page(groups: &[GroupLag], format: Format) -> Screen {
             groups.iter().filter(|group| !group.partitions.is_empty() || group.error.is_some());
         let sums: Vec<_> = with_offsets.map(|group| format!("{} {}", group.group, total(group))).collect();
         page.push(format!("total lag: {}", sums.join(", ")));
+        page += groups.iter().flat_map(warning_lines).collect();
         page += transaction_lines(groups).into_iter().collect();
     }
     page
+}
+
+/// A group without members is expected to stand still, so only members get a line for that.
+fn warning_lines(group: &GroupLag) -> impl Iterator<Item = String> {
+    group.partitions.iter().filter_map(|it| {
+        let still = it.consumer.member.as_ref().and(it.still_ms);
+        let still = still.map(|ms| format!("the committed offset has not moved for {}", age(ms)));
+        let lines: Vec<_> = it.warning.clone().into_iter().chain(still).collect();
+        lines.first()?;
+        Some(format!("{} in {}-{}: {}", group.group, it.topic, it.partition, lines.join("; ")))
+    })
 }
 
 /// A busy producer always has a transaction open, which explains nothing while it is young.
@@ -108,7 +116,7 @@ fn transaction_lines(groups: &[GroupLag]) -> BTreeSet<String> {
 #[cfg(test)]
 mod tests {
     use ketcd_operations::group::committed::Offsets;
-    use ketcd_operations::group::lag::{Ends, lag_of};
+    use ketcd_operations::group::lag::{Extents, lag_of};
     use ketcd_operations::group::members::{Group, Member};
     use ketcd_operations::group::share::Lags;
 
@@ -134,6 +142,16 @@ mod tests {
                 assignment: Some([("hello".to_owned(), vec![0, 1])].into()),
                 target: None,
             }],
+            has_hidden_topics: false,
+        }
+    }
+
+    /// The partitions begin at 0, and end at these offsets.
+    fn extents(ends: &[(&str, i32, i64)]) -> Extents {
+        let each = || ends.iter().map(|&(topic, partition, end)| ((topic.to_owned(), partition), end));
+        Extents {
+            starts: each().map(|(key, _)| (key, 0)).collect(),
+            ends: each().map(|(key, end)| (key, Ok(end))).collect(),
         }
     }
 
@@ -144,19 +162,23 @@ mod tests {
             ("gone".to_owned(), [(3, 5)].into()),
             ("again".to_owned(), [(0, 9)].into()),
         ]);
-        let ends = [("hello", 0, 140), ("hello", 1, 7), ("again", 0, 2)];
-        let ends = Ends::from(ends.map(|(topic, partition, end)| ((topic.to_owned(), partition), Ok(end))));
+        let ends =
+            extents(&[("hello", 0, 140), ("hello", 1, 7), ("again", 0, 2), ("again", 1, 0), ("other", 0, 1)]);
         let mut lag = lag_of(&group(), &committed, &Lags::new(), &ends);
-        lag.partitions[2].behind_ms = Some(190_400);
+        (lag.partitions[3].behind_ms, lag.partitions[3].still_ms) = (Some(190_400), Some(60_000));
         assert_eq!(
             page(&[lag], Format::Table),
             "\
 GROUP  TOPIC  PARTITION  COMMITTED  END  LAG      CONSUMER  HOST       BEHIND
 bill   again  0          9          2    0        -         -          -
+bill   again  1          -          0    0        -         -          -
 bill   gone   3          5          -    unknown  -         -          -
 bill   hello  0          120        140  20       py-1      127.0.0.1  3m10s
 bill   hello  1          -          7    unknown  py-1      127.0.0.1  -
 total lag: bill 20 or more (3m10s behind)
+bill in again-0: the committed offset is 7 beyond the end
+bill in hello-0: the committed offset has not moved for 1m
+bill in hello-1: no offset is committed, and the partition has 7 records
 "
         );
         assert_eq!(total(&lag_of(&group(), &Offsets::new(), &Lags::new(), &ends)), "unknown");
@@ -165,7 +187,7 @@ total lag: bill 20 or more (3m10s behind)
     #[test]
     fn lag_json_shape_is_stable() {
         let committed = Offsets::from([("hello".to_owned(), [(0, 1)].into())]);
-        let ends = Ends::from([(("hello".to_owned(), 0), Ok(3))]);
+        let ends = extents(&[("hello", 0, 3)]);
         let mut group = group();
         group.members.clear();
         assert_eq!(

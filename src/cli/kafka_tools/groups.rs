@@ -1,8 +1,9 @@
 //! `kafka-consumer-groups`.
 
-use ketcd_operations::group::lag::{GroupLag, PartitionLag, lags};
+use ketcd_operations::group::lag::{GroupLag, lags};
 use ketcd_operations::group::list::list;
 use ketcd_operations::group::members::describe;
+use ketcd_operations::group::partition_lag::PartitionLag;
 
 use super::connection::ServerArgs;
 use crate::prelude::*;
@@ -66,7 +67,9 @@ fn print_offsets(group: &GroupLag) -> Outcome {
     }
 
     let mut rows = vec![COLUMNS.map(|(heading, _)| heading.to_owned())];
-    rows.extend(group.partitions.iter().map(|partition| row(&group.group, partition)));
+    // Kafka's tool lists only the partitions that have a commit or a member.
+    let listed = group.partitions.iter().filter(|it| it.committed.is_some() || it.consumer.member.is_some());
+    rows.extend(listed.map(|partition| row(&group.group, partition)));
 
     let mut widths = COLUMNS.map(|(_, width)| width);
     for row in &rows {
@@ -89,10 +92,10 @@ fn row(group: &str, of: &PartitionLag) -> [String; COLUMNS.len()] {
         Some(of.partition.to_string()),
         number(of.committed),
         number(of.end),
-        number(of.lag),
-        of.member.clone(),
-        of.host.clone(),
-        of.client.clone(),
+        number(of.committed.and(of.lag)),
+        of.consumer.member.clone(),
+        of.consumer.host.clone(),
+        of.consumer.client.clone(),
     ];
     cells.map(|cell| cell.unwrap_or_else(|| "-".to_owned()))
 }

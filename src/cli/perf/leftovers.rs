@@ -85,8 +85,9 @@ impl Leftovers {
 
         let topic = cluster.topic(&name_of(&self.topic)).await?;
         let ends = cluster.offsets(&topic, END).await?;
-        let starts = ends.into_iter().filter(|(_, end)| *end > kept).map(|(index, end)| (index, end - kept));
-        trim::trim(cluster, &topic, starts).await.map(drop)
+        let long = ends.into_iter().filter(|(_, end)| *end > kept);
+        let requests = long.map(|(index, end)| (index, trim::before(end - kept))).collect();
+        trim::trim(cluster, &topic, &requests).await.map(drop)
     }
 }
 

@@ -49,6 +49,7 @@ pub async fn run(args: AlterArgs) -> Outcome {
         let set = args.set.iter().map(|(key, value)| (key.as_str(), Some(value.as_str())));
         let changes: Vec<_> = set.chain(args.unset.iter().map(|key| (key.as_str(), None))).collect();
         let resource = Resource::Topic(args.topic.clone());
+        cluster.check_removals(&resource, &changes).await?;
         if let Some(question) = args.loss.question(&mut cluster, &resource, &changes).await? {
             check_before_deleting(&args.common.connect, &mut cluster).await?;
             confirm(false, &question)?;

@@ -76,13 +76,11 @@ pub async fn run(args: TrimArgs) -> Outcome {
     }
     confirm(args.yes, &what)?;
 
-    let mut trimmed = Vec::new();
-    for result in trim::send(&mut cluster, &topic, &requests).await? {
-        if args.unreadable.is_some() {
-            check_given_up(&cluster, &args.topic, &result)?;
-        }
-        trimmed.push(Trimmed::of(&cluster, &topic, &result)?);
+    let results = trim::send(&mut cluster, &topic, &requests).await?;
+    if args.unreadable.is_some() {
+        results.iter().try_for_each(|result| check_given_up(&cluster, &args.topic, result))?;
     }
+    let trimmed = Trimmed::all(&cluster, &topic, &results)?;
 
     if args.unreadable.is_some() {
         message!("The unreadable records are given up.");
@@ -122,7 +120,11 @@ async fn plan_trim(
         let size =
             size.map(|size| format!(" (the replicas have {} now)", words::bytes(size))).unwrap_or_default();
         message!("{}-{index}: to delete the records before offset {}{size}", args.topic, place.offset);
-        requests.insert(index, DeleteRecordsPartition::default().with_offset(place.offset));
+        let request = match before {
+            Start::End => trim::emptying(place.offset),
+            _ => trim::before(place.offset),
+        };
+        requests.insert(index, request);
     }
 
     if let Some(segment_bytes) = segment_bytes

@@ -10,7 +10,7 @@
 //!   records;
 //! - the cluster: the nodes of all brokers, the offline brokers that may get replicas, deleted topics, its
 //!   history, its limits, and the plans of a rebalance or a drain;
-//! - a group: its last rebalances;
+//! - a group: its last rebalances, and for how long its offsets have been the same;
 //! - a topic: the state of its tiered partitions, whether it is a mirror, the settings that a writer needs,
 //!   and why a partition has its leader.
 //!
@@ -108,6 +108,8 @@ pub const WRITER_SETTING_KEYS: [&str; 4] =
 pub const WHY: Report<PartitionReport, usize> = Report::new("ketcd.why.");
 /// The last rebalances of a group, the oldest first. Only its coordinator knows them.
 pub const REBALANCES: Report<Vec<Rebalance>> = Report::new("ketcd.rebalances");
+/// For how many milliseconds each committed offset of a group has been the same, by topic and partition.
+pub const OFFSET_AGES: Report<BTreeMap<String, BTreeMap<i32, Millis>>> = Report::new("ketcd.offset.ages");
 
 /// A tagged field of a partition in DeleteRecords, with a range of offsets in JSON: only its unreadable
 /// records are deleted. The offset of such a request is [`UNREADABLE_OFFSET`]. In the response, the field has
@@ -115,12 +117,17 @@ pub const REBALANCES: Report<Vec<Rebalance>> = Report::new("ketcd.rebalances");
 pub const UNREADABLE_TAG: i32 = 10_000;
 /// Brokers that do not know [`UNREADABLE_TAG`] refuse this offset.
 pub const UNREADABLE_OFFSET: i64 = -2;
+/// A tagged field of a partition in DeleteRecords, without a value: the user wants to empty the partition, even
+/// if its topic is only compacted. Kafka refuses such a topic.
+pub const EMPTYING_TAG: i32 = 10_001;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]
 pub struct Status {
     pub version: String,
     /// The oldest first.
     pub traffic: Vec<Sample>,
+    /// The number of topics in the cluster, whatever the asker may describe.
+    pub topics: Option<usize>,
 }
 
 /// What producers wrote and consumers read per second, in the interval that ends at `at_ms`.

@@ -128,7 +128,7 @@ pub struct ConfigValue {
     /// Whether the key cannot change at run time.
     pub read_only: bool,
     /// Whether the broker hides the value.
-    #[serde(skip)]
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub is_hidden: bool,
 }
 

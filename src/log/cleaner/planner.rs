@@ -69,7 +69,7 @@ impl Planner {
 
         let plan = CleaningPlan::of(&info, &segments, &topic, now);
         if info.is_checkpoint_outside() {
-            reset_checkpoint(log, &info, &topic)?;
+            reset_checkpoint(log, &info)?;
         }
         self.with_remembered(log, |known| known.last_plan = Some((info, topic, plan)));
         Some(plan)
@@ -160,11 +160,10 @@ fn info_of(log: &Log, is_disk_full: bool, next_horizon: Millis) -> Option<LogInf
 }
 
 /// Moves a checkpoint that is outside the log to the log start offset.
-fn reset_checkpoint(log: &Arc<Log>, info: &LogInfo, topic: &TopicConfig) -> Option<()> {
+fn reset_checkpoint(log: &Arc<Log>, info: &LogInfo) -> Option<()> {
     let first_dirty = info.first_dirty();
-    // It is normal that retention, or the source of a mirror, deletes beyond the checkpoint.
-    let has_deletions = topic.cleanup_delete || topic.is_mirror;
-    if !has_deletions || info.checkpoint > Some(info.log_end) {
+    // It is normal that retention, a trim or the source of a mirror deletes beyond the checkpoint.
+    if info.checkpoint > Some(info.log_end) {
         warn!(
             partition = %log.partition(), checkpoint = info.checkpoint, first_dirty,
             "cleaner checkpoint is outside the log and is reset"

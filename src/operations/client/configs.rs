@@ -6,7 +6,7 @@ use ketcd_client::BrokerConn;
 use ketcd_client::reports::{Argument, Report, WRITER_SETTING_KEYS, WRITER_SETTINGS};
 use ketcd_client::requests::configs::{self, ConfigValue, Resource};
 use ketcd_client::requests::replicas::MIN_IN_SYNC;
-use ketcd_config::ConfigSource;
+use ketcd_config::{ConfigSource, Owner};
 use serde::de::DeserializeOwned;
 
 use crate::prelude::*;
@@ -45,6 +45,26 @@ impl Cluster {
         let described = configs::describe_one(&mut self.first, &topic, Some(&WRITER_SETTING_KEYS)).await;
         let values = unless_refused(described)?.into_iter().flatten();
         Ok(values.filter_map(|it| Some((it.key, it.value?))).collect())
+    }
+
+    /// Fails if `changes` remove a key that `resource` cannot have. A broker would accept that, and change
+    /// nothing.
+    pub async fn check_removals(&mut self, resource: &Resource, changes: &[(&str, Option<&str>)]) -> Outcome {
+        let owner = match resource {
+            Resource::Topic(_) => Owner::Topic,
+            Resource::Group(_) => Owner::Group,
+            _ => Owner::Broker,
+        };
+        for (key, _) in changes.iter().filter(|(_, value)| value.is_none()) {
+            // Apache Kafka and other versions have keys that this program does not know.
+            if let Err(unknown) = owner.check_key(key)
+                && self.describe_configs(resource).await?.iter().all(|known| known.key != *key)
+            {
+                let code = ErrorCode::InvalidConfig.code();
+                return Err(Error::from_code("nothing was changed", code, Some(&unknown.to_string())));
+            }
+        }
+        Ok(())
     }
 
     /// Gives keys other values in one request; `None` removes a value.

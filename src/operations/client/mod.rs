@@ -6,6 +6,7 @@
 
 pub mod configs;
 pub mod coordinators;
+pub mod first_records;
 pub mod incomplete;
 pub mod offsets;
 pub mod range;
@@ -138,6 +139,15 @@ impl Cluster {
     /// Whether a name in another broker's response may be shown.
     pub fn may_describe(&self, kind: ResourceType, name: &str) -> bool {
         self.permissions.as_ref().is_none_or(|allows| allows(kind, name))
+    }
+
+    /// Lets the broker of this process ask in its own name from now on, so that the responses are complete. The
+    /// caller must leave out what the user may not see.
+    pub(crate) async fn ask_as_broker(&mut self) -> Outcome {
+        if let Some(broker) = &self.own {
+            self.first = broker.connect(self.timeout).await?;
+        }
+        Ok(())
     }
 
     /// Closes the connection to a broker after an error: a late response may still come on it.

@@ -6,16 +6,11 @@ use std::time::Duration;
 use ketcd_base::types::Millis;
 pub use ketcd_client::inter_broker::{END, START};
 use ketcd_client::inter_broker::{offsets_of_topic, offsets_request};
-use ketcd_protocol::records::batch::split;
-use ketcd_protocol::records::walk;
 
 use super::by_leader;
 use super::leader;
-use super::records::{fetch_request, records, timestamp, version_max};
+use super::records::{fetch_request, version_max};
 use crate::prelude::*;
-
-/// How long a lookup waits for a record that the broker has to download.
-const DOWNLOAD_WAIT: Duration = Duration::from_millis(500);
 
 /// The timestamp with which ListOffsets asks for the record with the largest timestamp (KIP-734).
 const MAX_TIMESTAMP: Millis = -3;
@@ -122,51 +117,11 @@ impl Cluster {
         partition: i32,
         offset: i64,
     ) -> Option<i64> {
-        Some(self.first_batch(topic, partition, offset, Duration::ZERO).await?.high_watermark)
-    }
-
-    async fn first_batch(
-        &mut self,
-        topic: &MetadataResponseTopic,
-        partition: i32,
-        offset: i64,
-        wait: Duration,
-    ) -> Option<fetch_response::PartitionData> {
-        // A broker returns the first batch, however large it is.
-        let request = fetch_request(topic, [(partition, offset)], 1, wait);
+        let request = fetch_request(topic, [(partition, offset)], 1, Duration::ZERO);
         let requests = vec![(leader(topic, partition).ok()?, request)];
         let response = self.call_brokers(requests, version_max(topic)).await.pop()?.1.ok()?;
-        response.responses.into_iter().flat_map(|topic| topic.partitions).find(|data| data.error_code == 0)
-    }
-
-    /// The timestamp of the first record from `offset` on; `Some(None)` if only markers of transactions
-    /// follow, `None` if it cannot be read.
-    pub async fn timestamp_at(
-        &mut self,
-        topic: &MetadataResponseTopic,
-        partition: i32,
-        mut offset: i64,
-    ) -> Option<Option<Millis>> {
-        loop {
-            let mut data = self.first_batch(topic, partition, offset, Duration::ZERO).await?;
-            let is_end = offset >= data.high_watermark;
-            if !is_end && data.records.as_ref().is_none_or(|records| records.is_empty()) {
-                data = self.first_batch(topic, partition, offset, DOWNLOAD_WAIT).await?;
-            }
-            let Some((header, batch)) = split(&data.records.unwrap_or_default()).next().transpose().ok()?
-            else {
-                return is_end.then_some(None);
-            };
-            let section = records(&header, &batch).ok()?;
-            let mut all = walk(&section, header.record_count).map_while(Result::ok);
-            if !header.is_control()
-                && let Some(record) =
-                    all.find(|record| header.base_offset + i64::from(record.offset_delta) >= offset)
-            {
-                return Some(timestamp(&header, &record)).filter(|ms| *ms >= 0).map(Some);
-            }
-            offset = Some(header.next_offset()).filter(|next| *next > offset)?;
-        }
+        let mut partitions = response.responses.into_iter().flat_map(|topic| topic.partitions);
+        Some(partitions.find(|data| data.error_code == 0)?.high_watermark)
     }
 }
 

@@ -10,7 +10,7 @@ use std::ops::Bound;
 use ketcd_base::types::Millis;
 
 use super::offsets::{END, Isolation};
-use super::start::Start;
+use super::start::{Start, all_if_empty};
 use crate::prelude::*;
 
 /// The timestamps that a reader wants.
@@ -45,7 +45,7 @@ impl RecordRange {
     ///
     /// A group needs `is_in_order`, because its offsets would otherwise pass the records of later times.
     pub fn new(from: Start, until: Start, is_in_order: bool) -> Outcome<Self> {
-        let [from, until] = [from, until].map(|position| position.since().map_or(position, Start::Time));
+        let [from, until] = [from, until].map(Start::fixed);
         let is_reversed = match (from, until) {
             (Start::Time(from), Start::Time(until)) | (Start::Offset(from), Start::Offset(until)) => {
                 from > until
@@ -86,10 +86,14 @@ impl RecordRange {
             }
             Isolation::ReadUncommitted => BTreeMap::new(),
         };
-        let positions = self.until.resolve(cluster, topic, partitions).await?;
+        let searches_to_end = !self.is_in_order && self.until.since().is_some();
+        let positions = if searches_to_end {
+            self.until.look_up(cluster, topic, &all_if_empty(topic, partitions)).await?
+        } else {
+            self.until.resolve(cluster, topic, partitions).await?
+        };
 
         let name = name_of(topic);
-        let searches_to_end = !self.is_in_order && self.until.since().is_some();
         let mut ends = RangeEnds { offsets: BTreeMap::new(), notes: Vec::new() };
         let mut searched = 0;
         let mut held_back = Vec::new();

@@ -9,6 +9,7 @@ use jiff::fmt::temporal::{Pieces, SpanParser};
 use jiff::tz::Offset;
 use ketcd_base::types::{Clock, Millis};
 
+use super::first_records::FirstRecords;
 use super::no_such_partition;
 use super::offsets::{END, START};
 use crate::prelude::*;
@@ -90,8 +91,7 @@ impl Start {
         topic: &MetadataResponseTopic,
         partitions: &[i32],
     ) -> Outcome<BTreeMap<i32, Position>> {
-        let all: Vec<_> = topic.partitions.iter().map(|partition| partition.partition_index).collect();
-        self.resolve_available(cluster, topic, if partitions.is_empty() { &all } else { partitions }).await
+        self.resolve_available(cluster, topic, &all_if_empty(topic, partitions)).await
     }
 
     /// Returns the position in each of `partitions` (all, if empty), for the deletion of the records before
@@ -143,6 +143,22 @@ impl Start {
         topic: &MetadataResponseTopic,
         partitions: &[i32],
     ) -> Outcome<BTreeMap<i32, Position>> {
+        let fixed = self.fixed();
+        let mut positions = fixed.look_up(cluster, topic, partitions).await?;
+        if let Some(since) = fixed.since() {
+            pass_older_records(cluster, topic, since, &mut positions).await?;
+        }
+        Ok(positions)
+    }
+
+    /// Works like [`Start::resolve_available`], but reads no records. So the position of a time may be too
+    /// early: see [`FirstRecords`].
+    pub(super) async fn look_up(
+        self,
+        cluster: &mut Cluster,
+        topic: &MetadataResponseTopic,
+        partitions: &[i32],
+    ) -> Outcome<BTreeMap<i32, Position>> {
         let name = name_of(topic);
         for wanted in partitions {
             match topic.partitions.iter().find(|partition| partition.partition_index == *wanted) {
@@ -180,6 +196,11 @@ impl Start {
         }
     }
 
+    /// Turns an age into a time, so that the position does not move later.
+    pub fn fixed(self) -> Self {
+        self.since().map_or(self, Self::Time)
+    }
+
     /// The timestamp to look up, if the position is a time.
     pub fn since(self) -> Option<Millis> {
         match self {
@@ -203,6 +224,43 @@ impl Start {
             Self::Time(_) | Self::Ago(_) => newer.unwrap_or(end).max(start),
         }
     }
+}
+
+/// Returns the `named` partitions, or all partitions of `topic` if none is named.
+pub(super) fn all_if_empty(topic: &MetadataResponseTopic, named: &[i32]) -> Vec<i32> {
+    if named.is_empty() {
+        topic.partitions.iter().map(|it| it.partition_index).collect()
+    } else {
+        named.to_vec()
+    }
+}
+
+/// Moves each position on to the first record that is not older than `since`. For a user who may not read the
+/// topic, the positions stay, so they skip no record.
+async fn pass_older_records(
+    cluster: &mut Cluster,
+    topic: &MetadataResponseTopic,
+    since: Millis,
+    positions: &mut BTreeMap<i32, Position>,
+) -> Outcome {
+    let mut search =
+        FirstRecords::new(topic, since, positions.iter().map(|(index, it)| (*index, it.offset..it.end)));
+    let clock = Clock::system();
+    let mut advanced_at = clock.moment();
+    while !search.is_done() {
+        if search.step(cluster).await {
+            advanced_at = clock.moment();
+        } else if clock.moment() - advanced_at > cluster.timeout {
+            let cause = format!("the brokers return no records of {} from that time on", name_of(topic));
+            return Err(Error::new(ErrorKind::Temporary, cause).help("find out why: ketcd cluster health"));
+        }
+    }
+
+    for (position, finding) in positions.values_mut().zip(search.findings.into_values()) {
+        finding.error.filter(|error| !error.is(ErrorCode::TopicAuthorizationFailed)).map_or(Ok(()), Err)?;
+        position.offset = finding.offsets.start;
+    }
+    Ok(())
 }
 
 fn is_not_available(error: &Error) -> bool {

@@ -82,7 +82,9 @@ pub fn report(seen: ClusterSnapshot) -> Report {
     // An outage of etcd comes first, because it causes most other problems.
     let is_outage = |problem: &&BrokerProblem| problem.kind == ProblemKind::EtcdUnreachable.name();
     let line = |problem: &BrokerProblem| format!("broker {}: {}", problem.broker, problem.text);
-    let mut problems: Vec<_> = seen.problems.iter().filter(is_outage).map(line).collect();
+    // Its texts differ in their seconds.
+    let without_numbers = |text: &str| text.replace(|it: char| it.is_ascii_digit(), "");
+    let mut problems = each_once(seen.problems.iter().filter(is_outage), without_numbers);
     if metadata.controller_id.0 < 0 {
         let message = Message {
             fact: "no controller is elected",
@@ -103,6 +105,10 @@ pub fn report(seen: ClusterSnapshot) -> Report {
     for topic in metadata.topics.iter().filter(|topic| topic.error_code != 0) {
         let code = ErrorCode::from_code(topic.error_code).map_or("an unknown error", ErrorCode::name);
         let name = name_of(topic);
+        if seen.hidden_topics.contains(&name) {
+            problems.push(format!("a topic that you may not see has the error {code}."));
+            continue;
+        }
         let message = Message {
             fact: &format!("topic {name} has the error {code}"),
             consequence: "clients may be unable to use it",
@@ -111,7 +117,13 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         problems.push(message.to_string());
     }
 
-    let repairs = repairs(&seen, &brokers, !leaderless.is_empty(), !few.is_empty() || !behind.is_empty());
+    let mut warnings = each_once(seen.warnings.iter(), str::to_owned);
+    if seen.lacks_topics() && !seen.fenced.is_empty() {
+        warnings
+            .push("the figures and the checks leave out the topics that you may not describe.".to_owned());
+    }
+
+    let repairs = repairs(&seen, &brokers, leaderless.count > 0, few.count + behind.count > 0);
     Report {
         cluster_id: metadata.cluster_id.as_ref().map(|id| id.to_string()),
         controller: Some(metadata.controller_id.0).filter(|id| *id >= 0),
@@ -120,11 +132,11 @@ pub fn report(seen: ClusterSnapshot) -> Report {
         brokers,
         topics: metadata.topics.len(),
         partitions: partitions().count(),
-        leaderless_partitions: leaderless.len(),
-        under_min_isr_partitions: few.len(),
-        under_replicated_partitions: behind.len(),
+        leaderless_partitions: leaderless.count,
+        under_min_isr_partitions: few.count,
+        under_replicated_partitions: behind.count,
         broker_problems: seen.problems,
-        warnings: warnings(&seen.warnings),
+        warnings,
         broker_warnings: seen.warnings,
         repairs,
     }
@@ -161,27 +173,31 @@ fn repairs(
     sections
 }
 
-fn of_partitions(names: &[String], state: &str, consequence: &str) -> Option<String> {
-    let first = names.first()?;
+fn of_partitions(places: &Places, state: &str, consequence: &str) -> Option<String> {
+    let fact = format!("{} {state}", count(places.count, "partition"));
+    let Some(first) = places.names.first() else {
+        return (places.count > 0).then(|| format!("{fact}, in topics that you may not see."));
+    };
+    let others = if places.names.len() < places.count { ", and others that you may not see" } else { "" };
     let message = Message {
-        fact: &format!("{} {state}: {}", count(names.len(), "partition"), some(names)),
+        fact: &format!("{fact}: {}{others}", some(&places.names)),
         consequence,
         repair: &format!("see `ketcd why {first}`"),
     };
     Some(message.to_string())
 }
 
-/// Each text once, with the brokers that report it: all brokers usually have the same etcd and the same
-/// settings.
-fn warnings(reported: &[BrokerProblem]) -> Vec<String> {
-    let mut by_text: BTreeMap<&str, Vec<String>> = BTreeMap::new();
-    for warning in reported {
-        by_text.entry(&warning.text).or_default().push(warning.broker.to_string());
+/// Returns one line for all texts that have the same `key`, with the brokers that report them. All brokers
+/// usually have the same etcd and the same settings.
+fn each_once<'a>(reported: impl Iterator<Item = &'a BrokerProblem>, key: fn(&str) -> String) -> Vec<String> {
+    let mut by_key: BTreeMap<String, (&str, Vec<String>)> = BTreeMap::new();
+    for BrokerProblem { broker, text, .. } in reported {
+        by_key.entry(key(text)).or_insert((text, Vec::new())).1.push(broker.to_string());
     }
     let line = |(text, brokers): (&str, Vec<String>)| {
         format!("{} {}: {text}", if brokers.len() == 1 { "broker" } else { "brokers" }, some(&brokers))
     };
-    by_text.into_iter().map(line).collect()
+    by_key.into_values().map(line).collect()
 }
 
 /// What is wrong with a broker that does not respond or is not registered, and the remedy.
@@ -208,16 +224,21 @@ fn offline_problem(seen: &ClusterSnapshot, broker: &Broker) -> Option<String> {
         _ => format!("it was last seen at {host}:{port}"),
     };
     let logs = logs_to_undelete(&seen.deleted, *id);
-    known.extend(logs.as_ref().map(|logs| format!(", and may have {logs}")));
-    let removal = match broker.replicas {
-        0 if logs.is_some() => format!("run `ketcd cluster unregister {id} --yes`"),
-        0 => format!("run `ketcd cluster unregister {id}`"),
-        _ => format!("add a broker if too few remain, and run `ketcd cluster drain {id} --replicas --wait`"),
+    let may_name = seen.deleted.iter().all(|topic| !seen.hidden_topics.contains(topic.name.as_str()));
+    let named = logs.as_deref().map(|logs| if may_name { logs } else { "the only logs of a deleted topic" });
+    known.extend(named.map(|logs| format!(", and may have {logs}")));
+    let is_empty = broker.replicas == 0 && !seen.lacks_topics();
+    let removal = match is_empty {
+        true if logs.is_some() => format!("run `ketcd cluster unregister {id} --yes`"),
+        true => format!("run `ketcd cluster unregister {id}`"),
+        false => {
+            format!("add a broker if too few remain, and run `ketcd cluster drain {id} --replicas --wait`")
+        }
     };
 
     let message = Message {
         fact: &format!("broker {id} is offline: {known}"),
-        consequence: if broker.replicas == 0 {
+        consequence: if is_empty {
             "the cluster still expects it to return"
         } else {
             "its replicas are out of sync"
@@ -278,17 +299,28 @@ fn state_of(seen: &ClusterSnapshot, id: i32) -> &'static str {
     }
 }
 
-/// Names of the partitions for which `matches` is true.
-fn places(seen: &ClusterSnapshot, matches: impl Fn(&str, &MetadataResponsePartition) -> bool) -> Vec<String> {
+/// The partitions that have a problem.
+#[derive(Default)]
+struct Places {
+    count: usize,
+    /// The names of those that the user may see.
+    names: Vec<String>,
+}
+
+/// Finds the partitions for which `matches` is true.
+fn places(seen: &ClusterSnapshot, matches: impl Fn(&str, &MetadataResponsePartition) -> bool) -> Places {
     // A message names only the first few, which should be the user's own, and the same ones each time.
     let mut topics: Vec<_> = seen.metadata.topics.iter().collect();
     topics.sort_by_cached_key(|topic| (topic.is_internal, name_of(topic)));
 
-    let mut places = Vec::new();
+    let mut places = Places::default();
     for topic in topics {
         let name = name_of(topic);
-        let found = topic.partitions.iter().filter(|partition| matches(&name, partition));
-        places.extend(found.map(|partition| format!("{name}-{}", partition.partition_index)));
+        let is_seen = !seen.hidden_topics.contains(&name);
+        for partition in topic.partitions.iter().filter(|partition| matches(&name, partition)) {
+            places.count += 1;
+            places.names.extend(is_seen.then(|| format!("{name}-{}", partition.partition_index)));
+        }
     }
     places
 }

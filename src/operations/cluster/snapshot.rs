@@ -14,6 +14,7 @@ use serde::Deserialize;
 use serde::de::IgnoredAny;
 
 use super::traffic::status_of;
+use crate::hidden::names_hidden_topic;
 use crate::prelude::*;
 use crate::topic::deleted::deleted;
 use crate::topic::in_sync::InSyncNeeds;
@@ -87,12 +88,38 @@ pub struct ClusterSnapshot {
     /// Known brokers without a registration, with their last address. The host is empty if that is not known.
     pub fenced: BTreeMap<i32, (String, i32)>,
     pub in_sync: InSyncNeeds,
+    /// The topics that count in the figures, but that the user of the web UI may not describe.
+    pub hidden_topics: BTreeSet<String>,
 }
 
 impl ClusterSnapshot {
     /// Whether a broker reports a problem of this kind.
     pub fn reports(&self, id: i32, kind: ProblemKind) -> bool {
         self.problems.iter().any(|problem| problem.broker == id && problem.kind == kind.name())
+    }
+
+    /// Whether the brokers have more topics than the ACLs have let into the metadata.
+    pub(super) fn lacks_topics(&self) -> bool {
+        let counts = self.statuses.values().filter_map(|status| status.topics);
+        counts.min().is_some_and(|topics| topics > self.metadata.topics.len())
+    }
+
+    /// Takes the names of the topics that the user may not describe out of all reports.
+    fn hide_topics(&mut self, may_describe: impl Fn(&str) -> bool) {
+        let deleted = self.deleted.iter().map(|topic| topic.name.to_string());
+        let (seen, hidden): (BTreeSet<_>, _) =
+            self.metadata.topics.iter().map(name_of).chain(deleted).partition(|name| may_describe(name));
+        let is_hidden = |name: &str| {
+            if seen.contains(name) { Some(false) } else { hidden.contains(name).then_some(true) }
+        };
+
+        for problem in self.problems.iter_mut().chain(&mut self.warnings) {
+            if names_hidden_topic(&problem.text, is_hidden) {
+                problem.text =
+                    format!("it reports {}, which concerns a topic that you may not see.", problem.kind);
+            }
+        }
+        self.hidden_topics = hidden;
     }
 
     /// A broker that follows etcd, if another one does not. The metadata may be from that other one: a
@@ -121,14 +148,13 @@ impl ClusterSnapshot {
 /// Queries every broker, including the fenced brokers. The metadata comes from a broker that can reach etcd,
 /// if any broker can.
 pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot> {
+    cluster.ask_as_broker().await?;
     let mut seen = query_brokers(cluster, &[]).await?;
     if let Some(id) = seen.better_source()
         && let Ok(source) = cluster.open(id).await
     {
         cluster.first = source;
         seen = query_brokers(cluster, &seen.known_brokers()).await?;
-        // That broker does not know the user of the web UI.
-        seen.metadata.topics.retain(|topic| cluster.may_describe(ResourceType::Topic, &name_of(topic)));
     }
 
     seen.in_sync = InSyncNeeds::of(cluster, &seen.metadata.topics).await?;
@@ -136,6 +162,7 @@ pub async fn collect_snapshot(cluster: &mut Cluster) -> Outcome<ClusterSnapshot>
         // Apache Kafka has no such list.
         seen.deleted = deleted(cluster).await.unwrap_or_default();
     }
+    seen.hide_topics(|name| cluster.may_describe(ResourceType::Topic, name));
     Ok(seen)
 }
 

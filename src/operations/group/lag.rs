@@ -2,16 +2,18 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_base::types::Clock;
-use ketcd_security::authorizer::ResourceType;
+use ketcd_base::types::{Clock, Millis};
+use ketcd_client::reports::OFFSET_AGES;
 
-use super::blocked::{OldestTransaction, oldest_transactions};
+use super::blocked::oldest_transactions;
 use super::committed::{Offsets, committed};
 use super::list::list;
-use super::members::{Group, Member, describe, no_such_group};
+use super::members::{Group, describe, no_such_group, remove_hidden};
+use super::partition_lag::PartitionLag;
 use super::share::{Lags, start_offsets};
+use crate::client::first_records::FirstRecords;
 use crate::client::incomplete::may_pass;
-use crate::client::offsets::{ByPartition, END};
+use crate::client::offsets::{ByPartition, END, START};
 use crate::prelude::*;
 
 /// A group's lag, as `-o json` prints it.
@@ -24,6 +26,9 @@ pub struct GroupLag {
     /// Partitions whose lag is unknown.
     pub unknown_partitions: usize,
     pub partitions: Vec<PartitionLag>,
+    /// Whether the group also reads topics that the user of the web UI may not see. Their lag is missing.
+    #[serde(skip_serializing_if = "std::ops::Not::not")]
+    pub has_hidden_topics: bool,
     /// Why its coordinator has not told its offsets.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub error: Option<String>,
@@ -32,28 +37,13 @@ pub struct GroupLag {
 /// A group with its offsets, and for a share group the lags that the broker has counted.
 type Position = (Group, Offsets, Lags);
 
-/// The high watermarks, or why they are unknown.
-pub type Ends = ByPartition<Result<i64, String>>;
-
-/// The lag of one partition, as `-o json` prints it.
-#[derive(Debug, Serialize)]
-pub struct PartitionLag {
-    pub topic: String,
-    pub partition: i32,
-    pub committed: Option<i64>,
-    pub end: Option<i64>,
-    pub lag: Option<i64>,
-    pub member: Option<String>,
-    pub client: Option<String>,
-    pub host: Option<String>,
-    /// Age of the first record that the group has not read; 0 if there is none.
-    pub behind_ms: Option<i64>,
-    /// Only if the group has a lag.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub open_transaction: Option<OldestTransaction>,
-    /// Why its leader has not told the end.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub error: Option<String>,
+/// Where the partitions of some topics begin and end.
+#[derive(Debug, Default)]
+pub struct Extents {
+    /// The log start offsets, as far as they are known.
+    pub starts: ByPartition<i64>,
+    /// The high watermarks, or why they are unknown.
+    pub ends: ByPartition<Result<i64, String>>,
 }
 
 /// The lag of these groups in these topics. An empty list stands for all.
@@ -72,13 +62,20 @@ pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -
             Err(error) => lags.push(unknown(name, cluster.gaps.note::<()>(Err(error)).err())),
         }
     }
-    let ends = ends(cluster, &seen).await?;
-    lags.splice(
-        ..0,
-        seen.iter().map(|(group, committed, unfinished)| lag_of(group, committed, unfinished, &ends)),
-    );
-    explain(cluster, &mut lags).await;
-    Ok(lags)
+
+    let extents = extents(cluster, &seen).await?;
+    let mut known = Vec::new();
+    for (group, committed, unfinished) in &seen {
+        let mut lag = lag_of(group, committed, unfinished, &extents);
+        for partitions in lag.partitions.chunk_by_mut(|a, b| a.topic == b.topic) {
+            add_ages_of_records(cluster, partitions).await;
+        }
+        add_standstills(cluster, group, &mut lag.partitions).await;
+        known.push(lag);
+    }
+    add_open_transactions(cluster, &mut known).await;
+    known.append(&mut lags);
+    Ok(known)
 }
 
 /// `None` if the group does not exist.
@@ -91,7 +88,9 @@ async fn position(cluster: &mut Cluster, name: &str, topics: &[String]) -> Outco
         (committed(cluster, name).await?, Lags::new())
     };
     let wanted = |topic: &String| topics.is_empty() || topics.contains(topic);
-    committed.retain(|topic, _| wanted(topic) && cluster.may_describe(ResourceType::Topic, topic));
+    committed.retain(|topic, _| wanted(topic));
+    group.has_hidden_topics |= remove_hidden(cluster, &mut committed);
+    group.has_hidden_topics &= topics.is_empty();
     for assignment in group.members.iter_mut().filter_map(|member| member.assignment.as_mut()) {
         assignment.retain(|topic, _| wanted(topic));
     }
@@ -105,15 +104,51 @@ fn unknown(group: String, error: Option<String>) -> GroupLag {
         lag: 0,
         unknown_partitions: 0,
         partitions: Vec::new(),
+        has_hidden_topics: false,
         error,
     }
 }
 
-/// Adds how old the unread records are, and the transactions that may hold them back.
-async fn explain(cluster: &mut Cluster, lags: &mut [GroupLag]) {
+/// Adds how old the first unread record of each partition is, which all belong to one topic. The age stays
+/// unknown if the record cannot be read, for example without the permission.
+async fn add_ages_of_records(cluster: &mut Cluster, partitions: &mut [PartitionLag]) {
+    let Some(topic) = partitions.first().and_then(|it| cluster.known_topic(&it.topic).ok()) else { return };
+    let unread = partitions.iter().filter_map(|it| Some((it.partition, it.unread()?)));
+    let mut search = FirstRecords::new(&topic, Millis::MIN, unread);
+    while !search.is_done() && search.step(cluster).await {}
+
+    let now_ms = Clock::system().now_ms();
+    for partition in partitions {
+        let finding = search.findings.get(&partition.partition);
+        partition.has_read_all = partition.warning.is_none() && finding.is_some_and(|it| it.has_none());
+        partition.behind_ms = if partition.has_read_all || partition.lag == Some(0) {
+            Some(0)
+        } else {
+            finding
+                .and_then(|it| it.timestamp)
+                .filter(|ms| *ms >= 0)
+                .map(|ms| now_ms.saturating_sub(ms).max(0))
+        };
+    }
+}
+
+/// Adds for how long committed offsets have stood still, if the coordinator tells that.
+async fn add_standstills(cluster: &mut Cluster, group: &Group, partitions: &mut [PartitionLag]) {
+    if !partitions.iter().any(PartitionLag::may_stand_still) {
+        return;
+    }
+    let Ok(Some(ages)) = group.report(cluster, &OFFSET_AGES).await else { return };
+    for partition in partitions {
+        if let Some(age_ms) = ages.get(&partition.topic).and_then(|ages| ages.get(&partition.partition)) {
+            partition.note_offset_age(*age_ms);
+        }
+    }
+}
+
+/// Adds the transactions that may hold the unread records back.
+async fn add_open_transactions(cluster: &mut Cluster, lags: &mut [GroupLag]) {
     let mut behind = ByPartition::new();
-    for partition in lags.iter_mut().flat_map(|group| &mut group.partitions) {
-        partition.behind_ms = behind_ms(cluster, partition).await;
+    for partition in lags.iter().flat_map(|group| &group.partitions) {
         if partition.lag > Some(0)
             && let Some(end) = partition.end
         {
@@ -135,8 +170,8 @@ async fn all(cluster: &mut Cluster) -> Outcome<Vec<String>> {
     Ok(groups.into_iter().map(|listed| listed.group).collect())
 }
 
-/// The end offsets of all topics that the groups have committed to or are assigned.
-async fn ends(cluster: &mut Cluster, groups: &[Position]) -> Outcome<Ends> {
+/// Looks up the extents of all topics that the groups have committed to or are assigned.
+async fn extents(cluster: &mut Cluster, groups: &[Position]) -> Outcome<Extents> {
     let assigned = groups.iter().flat_map(|(group, ..)| &group.members).filter_map(|m| m.assignment.as_ref());
     let committed = groups.iter().flat_map(|(_, committed, _)| committed.keys());
     let topics: BTreeSet<&str> =
@@ -144,61 +179,51 @@ async fn ends(cluster: &mut Cluster, groups: &[Position]) -> Outcome<Ends> {
     let topics: Vec<&str> = topics.into_iter().collect();
     // A topic may be deleted while its offsets are kept: it has no partitions then.
     let topics = cluster.refresh(Some(&topics), false).await?.topics.clone();
-    Ok(cluster.known_offsets(&topics, END).await)
+    let ends = cluster.known_offsets(&topics, END).await;
+    // The starts only explain a lag. A tiered partition does not know its start while its bucket is down.
+    let starts = cluster.offsets_of(&topics, START, cluster.isolation).await;
+    let starts = starts.into_iter().filter_map(|(partition, start)| Some((partition, start.ok()?)));
+    Ok(Extents { starts: starts.collect(), ends })
 }
 
-/// `None` if the record cannot be read: the user may lack the permission, or retention has deleted it.
-async fn behind_ms(cluster: &mut Cluster, of: &PartitionLag) -> Option<i64> {
-    if of.lag? == 0 {
-        return Some(0);
-    }
-    let topic = cluster.known_topic(&of.topic).ok()?;
-    let at_ms = cluster.timestamp_at(&topic, of.partition, of.committed?).await?;
-    Some(at_ms.map_or(0, |at_ms| Clock::system().now_ms().saturating_sub(at_ms).max(0)))
-}
-
-/// `unfinished`: the lags that the broker has counted for a share group.
-pub fn lag_of(group: &Group, committed: &Offsets, unfinished: &Lags, ends: &Ends) -> GroupLag {
-    let mut owners: BTreeMap<(&str, i32), Option<&Member>> = BTreeMap::new();
-    for (topic, partitions) in committed {
-        owners.extend(partitions.keys().map(|partition| ((topic.as_str(), *partition), None)));
+/// Returns the lag in all partitions of the topics that the group reads. `unfinished` has the lags that the
+/// broker has counted for a share group.
+pub fn lag_of(group: &Group, committed: &Offsets, unfinished: &Lags, extents: &Extents) -> GroupLag {
+    let mut rows: ByPartition<PartitionLag> = BTreeMap::new();
+    for (topic, offsets) in committed {
+        for (partition, offset) in offsets {
+            rows.entry((topic.clone(), *partition)).or_default().committed = Some(*offset);
+        }
     }
     for member in &group.members {
         for (topic, partitions) in member.assignment.iter().flatten() {
-            owners.extend(partitions.iter().map(|partition| ((topic.as_str(), *partition), Some(member))));
+            partitions
+                .iter()
+                .for_each(|it| rows.entry((topic.clone(), *it)).or_default().add_consumer(member));
         }
     }
-    let partitions: Vec<_> = owners
-        .into_iter()
-        .map(|((topic, partition), owner)| {
-            let committed = committed.get(topic).and_then(|offsets| offsets.get(&partition)).copied();
-            let found = ends.get(&(topic.to_owned(), partition));
-            let end = found.and_then(|end| end.as_ref().ok()).copied();
-            PartitionLag {
-                topic: topic.to_owned(),
-                partition,
-                committed,
-                end,
-                // A recreated topic may end before the committed offset.
-                lag: unfinished
-                    .get(&(topic.to_owned(), partition))
-                    .copied()
-                    .or(committed.zip(end).map(|(committed, end)| end.saturating_sub(committed).max(0))),
-                member: owner.map(|member| member.member.clone()),
-                client: owner.map(|member| member.client.clone()),
-                host: owner.map(|member| member.host.clone()),
-                behind_ms: None,
-                open_transaction: None,
-                error: found.and_then(|end| end.as_ref().err()).cloned(),
-            }
-        })
-        .collect();
+    let topics: BTreeSet<String> = rows.keys().map(|(topic, _)| topic.clone()).collect();
+    for topic in topics {
+        for (key, _) in extents.ends.range((topic.clone(), 0)..=(topic, i32::MAX)) {
+            rows.entry(key.clone()).or_default();
+        }
+    }
+
+    let complete = |(key, mut row): ((String, i32), PartitionLag)| {
+        let end = extents.ends.get(&key).cloned().transpose();
+        (row.start, row.end, row.error) =
+            (extents.starts.get(&key).copied(), end.clone().ok().flatten(), end.err());
+        row.compare_offsets(unfinished.get(&key).copied());
+        PartitionLag { topic: key.0, partition: key.1, ..row }
+    };
+    let partitions: Vec<_> = rows.into_iter().map(complete).collect();
     GroupLag {
         group: group.group.clone(),
         state: group.state.clone(),
         lag: partitions.iter().filter_map(|partition| partition.lag).sum(),
         unknown_partitions: partitions.iter().filter(|partition| partition.lag.is_none()).count(),
         partitions,
+        has_hidden_topics: group.has_hidden_topics,
         error: None,
     }
 }

@@ -2,11 +2,16 @@
 
 use std::collections::BTreeMap;
 
+use ketcd_client::reports::Report;
+use ketcd_client::requests::AdminError;
+use ketcd_client::requests::configs::Resource;
+use ketcd_client::requests::reports::ReportError;
 use ketcd_protocol::messages::consumer_group::{
     ConsumerGroupDescribe, DescribedAssignment, DescribedConsumerGroup,
 };
 use ketcd_protocol::messages::share_group::{DescribedShareGroup, ShareGroupDescribe};
 use ketcd_security::authorizer::ResourceType;
+use serde::de::DeserializeOwned;
 
 use super::committed::{Offsets, committed};
 use super::list::ListedGroup;
@@ -44,6 +49,9 @@ pub struct Group {
     pub assignment_epoch: Option<i32>,
     /// The members, by id.
     pub members: Vec<Member>,
+    /// Whether its members also read topics that the user of the web UI may not see.
+    #[serde(skip)]
+    pub has_hidden_topics: bool,
 }
 
 /// A member of a group, as `-o json` prints it.
@@ -78,6 +86,25 @@ impl Group {
             Ok(start_offsets(cluster, &self.group).await?.offsets)
         } else {
             committed(cluster, &self.group).await
+        }
+    }
+
+    /// Asks the coordinator for a report about the group. Returns `None` if the coordinator does not give it,
+    /// as Apache Kafka does not.
+    pub async fn report<T: DeserializeOwned>(
+        &self,
+        cluster: &mut Cluster,
+        report: &Report<T>,
+    ) -> Outcome<Option<T>> {
+        let Some(coordinator) = self.coordinator else { return Ok(None) };
+        let subject = Resource::Group(self.group.clone());
+        match cluster.broker(coordinator).await?.report(&subject, report, &()).await {
+            // A broker that does not know the report takes it for a setting, and may refuse to describe that.
+            Err(ReportError::Failed(AdminError::Refused { .. })) => Ok(None),
+            report => ReportError::if_supported(report).map_err(|error| {
+                cluster.disconnect(coordinator);
+                error.into()
+            }),
         }
     }
 
@@ -165,9 +192,14 @@ async fn describe_consumer_groups(cluster: &mut Cluster, names: &[&str]) -> BTre
 fn without_hidden_topics(cluster: &Cluster, mut group: Group) -> Group {
     let members = group.members.iter_mut();
     for topics in members.flat_map(|member| member.assignment.iter_mut().chain(&mut member.target)) {
-        topics.retain(|topic, _| cluster.may_describe(ResourceType::Topic, topic));
+        group.has_hidden_topics |= remove_hidden(cluster, topics);
     }
     group
+}
+
+/// Removes the topics that the user may not see. Returns whether there were any.
+pub(super) fn remove_hidden<T>(cluster: &Cluster, topics: &mut BTreeMap<String, T>) -> bool {
+    topics.extract_if(.., |topic, _| !cluster.may_describe(ResourceType::Topic, topic)).count() > 0
 }
 
 async fn describe_any_type(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
@@ -250,6 +282,7 @@ fn of_consumer(found: &DescribedConsumerGroup, coordinator: i32) -> Group {
         epoch: Some(found.epoch),
         assignment_epoch: Some(found.assignment_epoch),
         members: by_id(members),
+        has_hidden_topics: false,
     }
 }
 
@@ -273,6 +306,7 @@ fn of_share(found: &DescribedShareGroup, coordinator: i32) -> Group {
         epoch: Some(found.epoch),
         assignment_epoch: Some(found.assignment_epoch),
         members: by_id(members),
+        has_hidden_topics: false,
     }
 }
 

@@ -9,6 +9,7 @@ pub mod lag;
 pub mod list;
 pub mod many;
 pub mod members;
+pub mod partition_lag;
 pub mod rebalances;
 pub mod seek;
 pub mod share;

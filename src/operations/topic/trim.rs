@@ -2,8 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use bytes::Bytes;
 use delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use delete_records_response::DeleteRecordsPartitionResult;
+use ketcd_client::reports::EMPTYING_TAG;
 
 use super::mirror::DescribedMirror;
 use crate::prelude::*;
@@ -30,8 +32,13 @@ pub async fn empty(cluster: &mut Cluster, name: &str) -> Outcome<Vec<Trimmed>> {
         return Err(Error::new(ErrorKind::Temporary, cause));
     }
 
-    let all = topic.partitions.iter().map(|partition| (partition.partition_index, HIGH_WATERMARK));
-    trim(cluster, &topic, all).await
+    let all = topic.partitions.iter().map(|partition| (partition.partition_index, emptying(HIGH_WATERMARK)));
+    trim(cluster, &topic, &all.collect()).await
+}
+
+/// The request to delete all records of a partition that ends at `end`, whatever its `cleanup.policy` is.
+pub fn emptying(end: i64) -> DeleteRecordsPartition {
+    before(end).with_unknown_tagged_field(EMPTYING_TAG, Bytes::new())
 }
 
 /// Fails if the topic is a mirror. The broker would refuse with the same error code as for a compacted topic,
@@ -44,16 +51,20 @@ pub async fn refuse_mirror(cluster: &mut Cluster, name: &str) -> Outcome {
         .help("a mirror follows the log start offset of its source, so delete the records there"))
 }
 
-/// Deletes the records of each partition that are before its offset in `starts`.
+/// Deletes the records that `requests` name.
 pub async fn trim(
     cluster: &mut Cluster,
     topic: &MetadataResponseTopic,
-    starts: impl IntoIterator<Item = (i32, i64)>,
+    requests: &Requests,
 ) -> Outcome<Vec<Trimmed>> {
     refuse_mirror(cluster, &name_of(topic)).await?;
-    let request = |(index, offset)| (index, DeleteRecordsPartition::default().with_offset(offset));
-    let results = send(cluster, topic, &starts.into_iter().map(request).collect()).await?;
-    results.iter().map(|result| Trimmed::of(cluster, topic, result)).collect()
+    let results = send(cluster, topic, requests).await?;
+    Trimmed::all(cluster, topic, &results)
+}
+
+/// The request to delete the records of a partition before `offset`.
+pub fn before(offset: i64) -> DeleteRecordsPartition {
+    DeleteRecordsPartition::default().with_offset(offset)
 }
 
 /// Sends the requests to the leaders of their partitions. Returns the results in the order of the partitions.
@@ -76,7 +87,10 @@ pub async fn send(
         DeleteRecordsRequest::default().with_timeout_ms(timeout_ms).with_topics(vec![named])
     };
 
-    let responses = cluster.call_leaders(&topic, request).await?;
+    let responses = cluster.call_leaders(&topic, request).await.map_err(|error| Error {
+        cause: format!("the records may or may not be deleted: {}", error.cause),
+        ..error
+    })?;
     let topics = responses.into_iter().flat_map(|response| response.topics);
     let mut results: Vec<_> = topics.flat_map(|topic| topic.partitions).collect();
     results.sort_by_key(|result| result.partition_index);
@@ -84,9 +98,24 @@ pub async fn send(
 }
 
 impl Trimmed {
+    /// Fails if a partition has failed. The error then says in how many others the records are deleted.
+    pub fn all(
+        cluster: &Cluster,
+        topic: &MetadataResponseTopic,
+        results: &[DeleteRecordsPartitionResult],
+    ) -> Outcome<Vec<Self>> {
+        let trimmed: Outcome<_> = results.iter().map(|result| Self::of(cluster, topic, result)).collect();
+        trimmed.map_err(|mut error| {
+            if let others @ 1.. = results.iter().filter(|result| result.error_code == 0).count() {
+                error.cause += &format!("; the records of {} are deleted", count(others, "other partition"));
+            }
+            error
+        })
+    }
+
     /// Fails if the broker has refused. The response has no field for a message, so this explains the codes
     /// that DeleteRecords uses.
-    pub fn of(
+    fn of(
         cluster: &Cluster,
         topic: &MetadataResponseTopic,
         result: &DeleteRecordsPartitionResult,
@@ -98,9 +127,10 @@ impl Trimmed {
 
         match ErrorCode::from_code(result.error_code) {
             Some(ErrorCode::PolicyViolation) => {
-                let why = "the topic is compacted, and records can be deleted only if cleanup.policy \
-                    includes delete";
+                let why = "the topic is compacted, and its oldest records can be deleted only if \
+                    cleanup.policy includes delete";
                 let remedies = vec![
+                    format!("ketcd can empty such a topic: ketcd topic trim {name} --before end"),
                     format!(
                         "allow it: ketcd topic alter {name} -c cleanup.policy=compact,delete -c \
                          retention.ms=-1"
@@ -108,6 +138,11 @@ impl Trimmed {
                     "without retention.ms=-1, that policy also lets old records expire".to_owned(),
                 ];
                 Err(Error { remedies, ..explained(why) })
+            }
+            Some(code @ (ErrorCode::RequestTimedOut | ErrorCode::NotLeaderOrFollower)) => {
+                let what =
+                    format!("the records of {name}-{} may or may not be deleted", result.partition_index);
+                Err(Error::from_code(what, code.code(), None).at(cluster.address()))
             }
             Some(ErrorCode::InvalidTopicException) if topic.is_internal => {
                 Err(explained("the records of an internal topic cannot be deleted"))

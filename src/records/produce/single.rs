@@ -212,20 +212,13 @@ impl Record {
             .next()
             .unwrap_or_default();
 
-        let may_be_written = [
-            ErrorCode::RequestTimedOut,
-            ErrorCode::NotEnoughReplicasAfterAppend,
-            ErrorCode::NotLeaderOrFollower,
-        ]
-        .iter()
-        .any(|error| error.code() == result.error_code);
         let checked = check(
             format_args!("{}-{partition}", self.topic),
             result.error_code,
             result.error_message.as_deref(),
         );
         let checked = checked.map_err(|error| error.of_produce(&self.topic, result.error_code));
-        checked.map_err(|error| if may_be_written { unsure(error) } else { error })?;
+        checked.map_err(|error| if error.may_have_had_effect() { unsure(error) } else { error })?;
 
         Ok(Stored {
             offset: result.base_offset,

@@ -3,8 +3,8 @@
 use ketcd_operations::prelude::*;
 use ketcd_schemas::{Content, Decoded};
 use serde::Deserialize;
-use serde_json::Value;
 
+use super::json::{Json, Shape};
 use super::word::Word;
 use crate::format::{Header, RecordView, Text};
 
@@ -23,7 +23,8 @@ pub enum Part {
 pub struct Filter {
     word: Word,
     part: Part,
-    /// The name of a header, or the path to a field of JSON, such as `customer.id`.
+    /// The name of a header, or the path to a field of JSON, such as `customer.id`, `items[0].sku` or
+    /// `$.order_id`.
     name: Option<String>,
 }
 
@@ -64,25 +65,40 @@ impl Filter {
             (None, _) => return false,
         };
         match &self.name {
-            Some(path) => serde_json::from_slice(text).is_ok_and(|json| self.is_in_field(&json, Some(path))),
+            Some(path) => Json::parse(text).is_some_and(|json| {
+                let from_root = path.strip_prefix('$').filter(|rest| rest.starts_with(['.', '[']));
+                self.is_in_field(json, path) || from_root.is_some_and(|rest| self.is_below(json, rest))
+            }),
             None => self.word.is_in(text),
         }
     }
 
-    /// A path leads through each element of an array. A name may itself have dots.
-    fn is_in_field(&self, json: &Value, path: Option<&str>) -> bool {
-        match (json, path) {
-            (json, None) => self.word.is_in_json(json),
-            (Value::Array(all), path) => all.iter().any(|one| self.is_in_field(one, path)),
-            (Value::Object(fields), Some(path)) => {
-                fields.iter().any(|(name, field)| match path.strip_prefix(name.as_str()) {
-                    Some("") => self.is_in_field(field, None),
-                    rest => rest
-                        .and_then(|rest| rest.strip_prefix('.'))
-                        .is_some_and(|rest| self.is_in_field(field, Some(rest))),
-                })
-            }
-            _ => false,
+    /// Follows a `path` that begins with a name or an index. A name may itself have dots, and leads through
+    /// each element of an array.
+    fn is_in_field(&self, json: Json<'_>, path: &str) -> bool {
+        let indexed = path.strip_prefix('[').and_then(|rest| rest.split_once(']'));
+        match json.shape() {
+            Shape::Array(items) => match indexed {
+                Some(("" | "*", rest)) => items.into_iter().any(|item| self.is_below(item, rest)),
+                Some((index, rest)) => {
+                    let item = index.parse().ok().and_then(|index: usize| items.get(index));
+                    item.is_some_and(|item| self.is_below(*item, rest))
+                }
+                None => items.into_iter().any(|item| self.is_in_field(item, path)),
+            },
+            Shape::Object(fields) => fields.into_iter().any(|(name, field)| {
+                path.strip_prefix(name.as_str()).is_some_and(|rest| self.is_below(field, rest))
+            }),
+            Shape::String(_) | Shape::Literal => false,
+        }
+    }
+
+    /// Follows the `rest` of a path, after the name or the index that has led to `json`.
+    fn is_below(&self, json: Json<'_>, rest: &str) -> bool {
+        match rest.strip_prefix('.') {
+            Some(path) => self.is_in_field(json, path),
+            None if rest.is_empty() => self.word.is_in_json(json),
+            None => rest.starts_with('[') && self.is_in_field(json, rest),
         }
     }
 }
@@ -118,5 +134,15 @@ mod tests {
         assert!(finds("t1", Part::Header, Some("trace")) && !finds("t1", Part::Header, Some("other")));
         assert!(finds("42", Part::Value, Some("items.id")) && finds("Ü", Part::Value, Some("a.b")));
         assert!(!finds("9", Part::Value, Some("items.id")) && !finds("", Part::Value, Some("id")));
+    }
+
+    #[test]
+    fn path_may_have_a_root_and_indexes() {
+        for path in ["items[1].id", "$.items.id", "$.items[*].id", "items[].id", "items[1]"] {
+            assert!(finds("42", Part::Value, Some(path)), "{path}");
+        }
+        for path in ["items[0].id", "items[2].id", "items[x].id", "$items.id", "items[1]id"] {
+            assert!(!finds("42", Part::Value, Some(path)), "{path}");
+        }
     }
 }

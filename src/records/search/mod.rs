@@ -1,6 +1,7 @@
 //! Fills a page with the records that a filter finds, within limits of time and memory.
 
 pub mod filter;
+mod json;
 pub mod page;
 mod word;
 

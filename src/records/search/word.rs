@@ -5,7 +5,9 @@ use std::borrow::Cow;
 
 use ketcd_operations::prelude::*;
 use regex::bytes::{Captures, Regex, RegexBuilder};
-use serde_json::{Number, Value};
+use serde_json::Number;
+
+use super::json::{Json, Shape, is_same_number};
 
 /// Escapes in a row, since two of them may be one character.
 const ESCAPES: &str = r#"(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+"#;
@@ -14,8 +16,9 @@ const ESCAPES: &str = r#"(?:\\u[0-9a-fA-F]{4}|\\["\\/bfnrt])+"#;
 pub struct Word {
     pattern: Regex,
     escapes: Regex,
-    /// The word, if it is a number.
-    number: Option<Number>,
+    /// The word, if it is a number of JSON.
+    number: Option<String>,
+    integer: Option<i64>,
     /// It must be all of the bytes or of a field of JSON, in the same case.
     is_exact: bool,
 }
@@ -31,7 +34,8 @@ impl Word {
         Ok(Self {
             pattern: compile(&pattern)?,
             escapes: compile(ESCAPES)?,
-            number: word.parse().ok(),
+            number: word.parse::<Number>().is_ok().then(|| word.to_owned()),
+            integer: word.parse::<Number>().ok().and_then(|number| number.as_i64()),
             is_exact,
         })
     }
@@ -41,7 +45,7 @@ impl Word {
             return true;
         }
         if self.is_exact {
-            return serde_json::from_slice(bytes).is_ok_and(|json| self.is_in_json(&json));
+            return Json::parse(bytes).is_some_and(|json| self.is_in_json(json));
         }
         if !bytes.contains(&b'\\') {
             return false;
@@ -52,21 +56,23 @@ impl Word {
         self.pattern.is_match(&once) || self.pattern.is_match(&self.unescaped(&once))
     }
 
-    pub fn is_in_json(&self, json: &Value) -> bool {
-        match json {
-            Value::String(text) if self.is_exact => self.pattern.is_match(text.as_bytes()),
-            Value::String(text) => self.is_in(text.as_bytes()),
-            Value::Number(number) if Some(number) == self.number.as_ref() => true,
-            _ if !self.is_exact => self.is_in(json.to_string().as_bytes()),
-            Value::Array(items) => items.iter().any(|item| self.is_in_json(item)),
-            Value::Object(fields) => fields.values().any(|field| self.is_in_json(field)),
-            _ => self.pattern.is_match(json.to_string().as_bytes()),
+    pub fn is_in_json(&self, json: Json<'_>) -> bool {
+        match json.shape() {
+            Shape::String(text) if self.is_exact => self.pattern.is_match(text.as_bytes()),
+            Shape::String(text) => self.is_in(text.as_bytes()),
+            Shape::Literal => {
+                self.pattern.is_match(json.text.as_bytes())
+                    || self.number.as_ref().is_some_and(|number| is_same_number(json.text, number))
+            }
+            _ if !self.is_exact => self.is_in(json.text.as_bytes()),
+            Shape::Array(items) => items.into_iter().any(|item| self.is_in_json(item)),
+            Shape::Object(fields) => fields.into_iter().any(|(_, field)| self.is_in_json(field)),
         }
     }
 
     /// Whether Java's `LongSerializer` or `IntegerSerializer` makes these bytes of the word.
     fn is_integer(&self, bytes: &[u8]) -> bool {
-        let Some(long) = self.number.as_ref().and_then(Number::as_i64) else { return false };
+        let Some(long) = self.integer else { return false };
         bytes == long.to_be_bytes() || i32::try_from(long).is_ok_and(|int| bytes == int.to_be_bytes())
     }
 
@@ -104,6 +110,19 @@ mod tests {
             assert!(!is_in("user1", text), "{text}");
         }
         assert!(!is_in("42", r#"{"id": 421}"#));
+    }
+
+    #[test]
+    fn large_numbers_are_compared_with_all_their_digits() {
+        let is_in = |word, number| Word::new(word, true).unwrap().is_in(format!("[{number}]").as_bytes());
+        assert!(is_in("100000000000000012345", "100000000000000012345") && is_in("1.5", "15.0e-1"));
+        assert!(!is_in("100000000000000012345", "100000000000000012346") && !is_in("15", "150"));
+    }
+
+    #[test]
+    fn deeply_nested_json_is_searched_without_exhausting_the_stack() {
+        let nested = format!("{}7{}", "[".repeat(100_000), "]".repeat(100_000));
+        assert!(!Word::new("8", true).unwrap().is_in(nested.as_bytes()));
     }
 
     #[test]

@@ -3,7 +3,7 @@
 import { loginHint } from "./account.js";
 import { get } from "./api.js";
 import { h, show } from "./dom.js";
-import { mainTable, search, table } from "./table.js";
+import { mainTable, search, searchedWord, table } from "./table.js";
 
 /** @template Row @typedef {import("./table.js").Column<Row>} Column */
 
@@ -26,6 +26,11 @@ const USERS = [
   { name: "Mechanisms", value: (it) => it.mechanisms.join(", "), wraps: true },
 ];
 
+/** An ACL for all users applies to the one that is searched for too. @param {Acl} acl @param {string} word */
+function appliesTo({ principal }, word) {
+  return principal === "User:*" || principal.toLowerCase().includes(word);
+}
+
 /** @returns {View} */
 export function access() {
   const [field, content] = [search("Search principals"), h("div")];
@@ -46,8 +51,9 @@ export function access() {
     },
     draw() {
       if (!users) return show(content, loginHint("ACLs and users"));
-      const rules = typeof acls === "string" ? h("p", { class: "faint" }, acls) : mainTable("ACLs", ACLS, acls);
-      show(content, h("h2", {}, "ACLs"), rules, h("h2", {}, "Users"), table("Users", USERS, users));
+      const rules = typeof acls === "string" ? h("p", { class: "faint" }, acls) : mainTable("ACLs", ACLS, acls, appliesTo);
+      const found = users.filter(({ user }) => `user:${user.toLowerCase()}`.includes(searchedWord()));
+      show(content, h("h2", {}, "ACLs"), rules, h("h2", {}, "Users"), table("Users", USERS, found));
     },
   };
 }

@@ -6,6 +6,11 @@ import { field, form, h, problems, show } from "./dom.js";
 /** What the broker allows to this tab, as last loaded. @type {{ access?: Access }} */
 export const session = {};
 
+/** Whether the broker allows this action for the topic or the group of the view. @param {keyof Actions} action */
+export function allows(action) {
+  return session.access?.actions.includes(action) ?? false;
+}
+
 /** @param {() => void} reopen Called when the visitor has become somebody else. */
 export function account(reopen) {
   const [notice, who] = [h("div", { role: "alert" }), h("span")];

@@ -1,40 +1,71 @@
 // The forms that change something. They are hidden unless the broker allows actions to this visitor.
 
-import { session } from "./account.js";
+import { allows } from "./account.js";
 import { to } from "./address.js";
 import { Failure, post } from "./api.js";
 import { field, form, h, problems, select, show, state } from "./dom.js";
+import { timestamp } from "./format.js";
 import { table } from "./table.js";
 
 export const ROLES = /** @type {const} */ (["key", "value"]);
 const FORMS = { automatic: "automatic (schema)", raw: "raw text", int32: "int32", int64: "int64" };
+/** The same input again within this time is a double click. */
+const DOUBLE_CLICK_MS = 500;
+
+/** @typedef {import("./dom.js").Child} Child */
+/** Sends the values of a form, and returns what to show as the result. @typedef {(values: Record<string, string>) => Promise<Child[]>} Submit */
 
 /**
- * A folded form. While its request is on the way, it cannot be sent again.
+ * A folded form that changes something.
+ * @param {keyof Actions} route
  * @param {string} title
- * @param {(values: Record<string, string>) => Promise<import("./dom.js").Child[]>} submit Returns what to show as the result.
- * @param {import("./dom.js").Child[]} controls
+ * @param {Submit} submit
+ * @param {Child[]} controls
  */
-export function action(title, submit, ...controls) {
-  const result = h("div", { role: "status" });
-  const send = guarded(result, submit);
-  const inputs = form(send, ...controls);
-  // A preview must not stand beside other choices than its own.
-  inputs.addEventListener("input", () => show(result));
-  const element = h("details", { class: "action", name: "action", hidden: true }, h("summary", {}, title), inputs, result);
-  return { element, result, draw: () => (element.hidden = !session.access?.actions) };
+export function action(route, title, submit, ...controls) {
+  const result = resultArea();
+  return folded(route, title, form(guarded(result, submit), ...controls), result);
 }
 
-/** @param {HTMLElement} result @param {(values: Record<string, string>) => Promise<import("./dom.js").Child[]>} submit */
+function resultArea() {
+  return h("div", { role: "status", tabindex: -1 });
+}
+
+function waiting() {
+  return h("progress", { "aria-label": "waiting for the cluster" });
+}
+
+/** @param {keyof Actions} route @param {string} title @param {HTMLFormElement} inputs @param {HTMLElement} result */
+function folded(route, title, inputs, result) {
+  // A result must not stand beside other choices than its own.
+  inputs.addEventListener("input", () => show(result));
+  const element = h("details", { class: "action", name: "action", hidden: true }, h("summary", {}, title), inputs, result);
+  return { element, result, draw: () => (element.hidden = !allows(route)) };
+}
+
+/** @param {unknown} error @param {string[]} more */
+function failure(error, ...more) {
+  return [problems([error instanceof Error ? error.message : String(error), ...more, ...(error instanceof Failure ? error.help : [])])];
+}
+
+/** Sends a form only once, however often it is submitted while its request is on the way. @param {HTMLElement} result @param {Submit} submit */
 function guarded(result, submit) {
   let isBusy = false;
+  let last = { input: "", at: 0 };
+  const failed = (/** @type {unknown} */ error) => {
+    if (!(error instanceof Failure && error.isInDoubt)) return failure(error);
+    result.dispatchEvent(new Event("doubt", { bubbles: true }));
+    return failure(error, "the action may have happened, or may still happen: check the reloaded view before you repeat it");
+  };
   return async (/** @type {Record<string, string>} */ values) => {
-    if (isBusy) return;
-    isBusy = true;
-    result.append(h("progress", { "aria-label": "waiting for the cluster" }));
-    const failed = (/** @type {Error} */ error) => [problems([error.message, ...(error instanceof Failure ? error.help : [])])];
-    const children = await (async () => submit(values))().catch(failed);
+    const sent = { input: JSON.stringify(values), at: performance.now() };
+    if (isBusy || (sent.input === last.input && sent.at - last.at < DOUBLE_CLICK_MS)) return;
+    [isBusy, last] = [true, sent];
+    result.append(waiting());
+    const children = await submit(values).catch(failed);
     result.replaceChildren(h("div", {}, children));
+    // The button that had the focus may be gone, or disabled.
+    if (document.activeElement?.matches("body, :disabled")) result.focus();
     isBusy = false;
   };
 }
@@ -49,7 +80,7 @@ function pairs(text = "") {
   const pair = (/** @type {string} */ line) => {
     const [, name, value] = /^([^=]+)=(.*)$/s.exec(line) ?? [];
     if (name === undefined) throw new Error(`"${line}" is not NAME=VALUE`);
-    return [name.trim(), value];
+    return [name.trim(), value?.trim()];
   };
   const lines = text.split(/\r?\n/).filter((line) => line.trim());
   return lines.map(pair);
@@ -70,7 +101,8 @@ export function produceAction(topic, done, isMirror) {
 
     const encoded = ROLES.filter((role) => stored[`${role}_schema_id`]);
     const schemas = encoded.map((role) => `, the ${role} with schema ${stored[`${role}_schema_id`]}`).join("");
-    return [h("p", {}, state(true, `written to partition ${stored.partition} at offset ${stored.offset}${schemas}`))];
+    const link = h("a", { href: to("topics", topic, stored.partition, stored.offset) }, "Show the record");
+    return [h("p", { class: "links" }, state(true, `written to partition ${stored.partition} at offset ${stored.offset}${schemas}`), link)];
   };
   const schemaFields = ROLES.flatMap((role) => [
     field(`Subject of the ${role}`, h("input", { name: `${role}_subject`, placeholder: `${topic}-${role}` })),
@@ -81,6 +113,7 @@ export function produceAction(topic, done, isMirror) {
   for (const role of ROLES) writeAs[role].addEventListener("change", () => chosenByUser.add(role));
 
   const produce = action(
+    "produce",
     "Produce a record",
     submit,
     field("Key", h("input", { name: "key", placeholder: "null" })),
@@ -95,7 +128,7 @@ export function produceAction(topic, done, isMirror) {
   );
   return {
     ...produce,
-    draw: () => (produce.element.hidden = !session.access?.actions || isMirror()),
+    draw: () => (produce.element.hidden = !allows("produce") || isMirror()),
     /** What is shown as a number must not be written back as text. @param {"key" | "value"} role @param {string} shownAs */
     suggestForm(role, shownAs) {
       if (!chosenByUser.has(role)) writeAs[role].value = shownAs in FORMS ? shownAs : "automatic";
@@ -110,6 +143,7 @@ export function createAction() {
     return [h("p", {}, state(true, "created "), h("a", { href: to("topics", name) }, name))];
   };
   return action(
+    "create",
     "Create a topic",
     submit,
     field("Name", h("input", { name: "name", required: true, maxlength: 249 })),
@@ -136,22 +170,37 @@ function effect(records) {
 /** @param {string} group */
 export function resetAction(group) {
   const topics = h("select", { name: "topic", required: true });
+  const result = resultArea();
   const preview = async (/** @type {Record<string, string>} */ values) => {
-    const moves = await post("preview", { group, topic: values.topic, to: values.to?.trim(), partition: numberOrNull(values.partition) });
+    const target = { group, topic: values.topic, to: values.to?.trim(), partition: numberOrNull(values.partition) };
+    const { moves, time_ms } = await post("preview", target);
     const commit = async () => [
       h("p", {}, state(true, "the offsets are reset")),
       table("New offsets", MOVES, await post("reset", { group, moves })),
     ];
-    return [table("Preview", MOVES, moves), form(guarded(reset.result, commit), h("button", {}, "Commit these offsets"))];
+    return [
+      time_ms !== null && h("p", {}, `The group would read on from the first record of ${timestamp(time_ms)} or later.`),
+      table("Preview", MOVES, moves),
+      form(guarded(result, commit), h("button", {}, "Commit these offsets")),
+    ];
   };
-  const reset = action(
-    "Reset offsets",
-    preview,
+  // It counts the changes of the form too, so that a late preview of other choices is dropped.
+  let asked = 0;
+  const send = async (/** @type {Record<string, string>} */ values) => {
+    const mine = ++asked;
+    result.replaceChildren(waiting());
+    const children = await preview(values).catch((error) => failure(error));
+    if (mine === asked) result.replaceChildren(h("div", {}, children));
+  };
+  const inputs = form(
+    send,
     field("Topic", topics),
     field("Only partition", h("input", { type: "number", name: "partition", min: 0, placeholder: "all" })),
-    field("To offset or time", h("input", { name: "to", required: true, placeholder: "start, end, 42, 10m" })),
+    field("To offset or time (UTC)", h("input", { name: "to", required: true, placeholder: "start, end, 42, 10m" })),
     h("button", {}, "Preview"),
   );
+  inputs.addEventListener("input", () => asked++);
+  const reset = folded("reset", "Reset offsets", inputs, result);
   return {
     element: reset.element,
     /** @param {string[]} names The topics of the group. */

@@ -25,3 +25,12 @@ export function here(changes) {
   const { path, options } = address();
   return `#${path}${query({ ...Object.fromEntries(options), ...changes })}`;
 }
+
+/** Sets the controls of a form as the address says. @param {HTMLFormElement} form @param {string} selector */
+export function fill(form, selector = "input, select") {
+  const { options } = address();
+  for (const control of form.querySelectorAll(selector)) {
+    if (control instanceof HTMLInputElement && control.type === "checkbox") control.checked = options.has(control.name);
+    else if (control instanceof HTMLInputElement || control instanceof HTMLSelectElement) control.value = options.get(control.name) ?? "";
+  }
+}

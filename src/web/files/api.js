@@ -4,17 +4,19 @@ import { query } from "./address.js";
 
 /** A broker that is frozen or cut off does not close its connections. */
 const TIMEOUT_MS = 20_000;
+const REQUEST_BYTES_MAX = 2 * 1024 * 1024;
 
 /** Why the responses since the beginning of the current load are incomplete. @type {Set<string>} */
 export const gaps = new Set();
 
 /** The broker has responded with an error, or not at all: then `status` is 0. */
 export class Failure extends Error {
-  /** @param {number} status @param {string} message @param {string[]} help */
-  constructor(status, message, help = []) {
+  /** @param {number} status @param {string} message @param {string[]} help @param {boolean} isInDoubt An action may have happened. */
+  constructor(status, message, help = [], isInDoubt = status === 0) {
     super(message);
     this.status = status;
     this.help = help;
+    this.isInDoubt = isInDoubt;
   }
 }
 
@@ -45,7 +47,14 @@ export async function logIn(userAndPassword) {
 
 export async function logOut() {
   await send("DELETE", "session");
-  sessionStorage.removeItem("session");
+  forget("session");
+}
+
+/** Forgets the session or the token, which the broker has not accepted. Returns whether there was one. @param {"session" | "token"} kind */
+export function forget(kind) {
+  const had = sessionStorage.getItem(kind) !== null;
+  sessionStorage.removeItem(kind);
+  return had;
 }
 
 /** @param {string} token */
@@ -59,21 +68,30 @@ async function send(method, path, body) {
   const token = sessionStorage.getItem("token");
   // A header cannot have other characters: such a token is wrong.
   if (token && /^[ -~]+$/.test(token)) headers.set("authorization", `Bearer ${token}`);
+  // The broker would close the connection before the browser has read its refusal.
+  if (new Blob([JSON.stringify(body ?? "")]).size > REQUEST_BYTES_MAX) throw tooLarge();
   let response, text;
   try {
     response = await fetch(`api/${path}`, { method, headers, body: JSON.stringify(body), signal: AbortSignal.timeout(TIMEOUT_MS) });
     text = await response.text();
   } catch {
-    throw new Failure(0, `the broker does not respond${body ? ": the request may or may not have had its effect" : ""}`);
+    throw new Failure(0, "the broker does not respond");
   }
   for (const cause of response.headers.get("ketcd-incomplete")?.split(",") ?? []) gaps.add(decodeURIComponent(cause));
   if (response.ok) return JSON.parse(path.startsWith("records") ? withDecodedAsText(text) : text);
   if (response.headers.get("content-type") === "application/json") {
-    const { error, help } = JSON.parse(text);
-    throw new Failure(response.status, error, help);
+    const { error, help, is_in_doubt } = JSON.parse(text);
+    throw new Failure(response.status, error, help, is_in_doubt ?? false);
   }
+  if (response.status === 413) throw tooLarge();
   // Such errors come from a proxy.
   throw response.status >= 502 ? new Failure(0, "the broker does not respond") : new Failure(response.status, text);
+}
+
+function tooLarge() {
+  return new Failure(413, "nothing was done, because the input is too large for the web UI", [
+    "write a large record with `ketcd topic produce`",
+  ]);
 }
 
 /**

@@ -1,17 +1,16 @@
 // The forms that can delete data. Each asks for the name of its topic or group, which the broker compares too.
 
-import { session } from "./account.js";
 import { action } from "./actions.js";
 import { to } from "./address.js";
 import { post } from "./api.js";
 import { field, h, show, state } from "./dom.js";
 
 /**
- * @param {{ title: string, warning: string, kind: string, name: string }} texts
+ * @param {{ route: keyof Actions, title: string, warning: string, kind: string, name: string }} texts
  * @param {(values: Record<string, string>) => Promise<string>} submit Returns what was done.
  * @param {import("./dom.js").Child[]} controls
  */
-function confirmed({ title, warning, kind, name }, submit, ...controls) {
+function confirmed({ route, title, warning, kind, name }, submit, ...controls) {
   const typed = h("input", { name: "confirm", required: true, autocomplete: "off", spellcheck: "false" });
   const button = h("button", { class: "danger", disabled: true }, title);
   typed.addEventListener("input", () => (button.disabled = typed.value !== name));
@@ -22,15 +21,35 @@ function confirmed({ title, warning, kind, name }, submit, ...controls) {
     button.disabled = true;
     return [h("p", {}, state(true, done))];
   };
-  const folded = action(title, send, h("p", {}, warning), ...controls, field(`Type the name of the ${kind} to confirm`, typed), button);
+  const folded = action(
+    route,
+    title,
+    send,
+    h("p", {}, warning),
+    ...controls,
+    field(`Type the name of the ${kind} to confirm`, typed),
+    button,
+  );
   folded.element.classList.add("danger");
-  return { ...folded, draw: () => (folded.element.hidden = !session.access?.destructive_actions) };
+  return folded;
+}
+
+/** @param {"topic" | "group"} kind @param {string} name @param {string} warning */
+function deleteAction(kind, name, warning) {
+  const route = /** @type {const} */ (`delete-${kind}`);
+  const deletion = confirmed({ route, title: `Delete the ${kind}`, warning, kind, name }, async ({ confirm }) => {
+    await post(route, { [kind]: name, confirm });
+    const text = `the ${kind} ${name} is deleted`;
+    deletion.element.dispatchEvent(new CustomEvent("deleted", { bubbles: true, detail: { text, list: to(`${kind}s`) } }));
+    return text;
+  });
+  return deletion;
 }
 
 /** @param {string} topic @param {() => void} done */
 export function emptyAction(topic, done) {
   const warning = `This deletes all records of ${topic}, and cannot be undone. The topic and its settings stay.`;
-  return confirmed({ title: "Empty the topic", warning, kind: "topic", name: topic }, async ({ confirm }) => {
+  return confirmed({ route: "empty-topic", title: "Empty the topic", warning, kind: "topic", name: topic }, async ({ confirm }) => {
     await post("empty-topic", { topic, confirm });
     done();
     return "the records are deleted";
@@ -40,21 +59,13 @@ export function emptyAction(topic, done) {
 /** @param {string} topic */
 export function deleteTopicAction(topic) {
   const warning = `This deletes ${topic} with all its records. A client that still uses the topic may create it again, empty.`;
-  return confirmed({ title: "Delete the topic", warning, kind: "topic", name: topic }, async ({ confirm }) => {
-    await post("delete-topic", { topic, confirm });
-    location.replace(to("topics"));
-    return "the topic is deleted";
-  });
+  return deleteAction("topic", topic, warning);
 }
 
 /** @param {string} group */
 export function deleteGroupAction(group) {
   const warning = `This deletes ${group} and its committed offsets. Its consumers must be stopped. They begin again at auto.offset.reset.`;
-  return confirmed({ title: "Delete the group", warning, kind: "group", name: group }, async ({ confirm }) => {
-    await post("delete-group", { group, confirm });
-    location.replace(to("groups"));
-    return "the group is deleted";
-  });
+  return deleteAction("group", group, warning);
 }
 
 /** @param {string} topic @param {() => void} done */
@@ -72,7 +83,7 @@ export function alterAction(topic, done) {
   };
   const warning = "A shorter retention or another cleanup.policy can delete records.";
   const controls = [field("Setting", key), field("New value", value), h("label", {}, usesDefault, "Use the default")];
-  const alter = confirmed({ title: "Change a setting", warning, kind: "topic", name: topic }, submit, ...controls);
+  const alter = confirmed({ route: "alter-topic", title: "Change a setting", warning, kind: "topic", name: topic }, submit, ...controls);
 
   return {
     ...alter,

@@ -1,5 +1,10 @@
 // Builds elements. A string always becomes text, never markup.
 
+import { duration, timeOfDay } from "./format.js";
+
+/** The longest pause between two loads that needs no note. */
+const SHORT_PAUSE_MS = 10_000;
+
 /** @typedef {Node | string | number | null | undefined | false} Child */
 
 /**
@@ -83,13 +88,20 @@ export function unknown(cause) {
   return h("span", { title: cause }, cause ? state(false, "unknown") : "unknown");
 }
 
-/** What is wrong. A command at the end of a line can be copied with one click. @param {string[]} lines */
+/** What is wrong. A command in backticks, or at the end of a line, can be copied with one click. @param {string[]} lines */
 export function problems(lines) {
   const line = (/** @type {string} */ text) => {
-    const [, words, command] = /^(.*(?:[:;]|see) )(ketcd [^;:]*)$/s.exec(text) ?? [];
-    return command ? h("li", {}, words, h("code", {}, command)) : h("li", {}, text);
+    const marked = text.includes("`") ? text : text.replace(/^(.*(?:[:;]|see) )(ketcd [^;:]*)$/s, "$1`$2`");
+    const parts = marked.split(/`([^`]+)`/).map((part, index) => (index % 2 === 1 ? h("code", {}, part) : part));
+    return h("li", {}, parts);
   };
   return lines.length > 0 && h("div", { class: "card problems" }, h("ul", {}, lines.map(line)));
+}
+
+/** Says how old figures are, unless they are loaded again within seconds. @param {number} loadedAt @param {number} pause */
+export function age(loadedAt, pause) {
+  const text = `These figures are from ${timeOfDay(loadedAt)} UTC. They are loaded every ${duration(pause)}, because that takes long.`;
+  return pause > SHORT_PAUSE_MS && pause < Infinity && h("p", { class: "faint" }, text);
 }
 
 /** @param {string} label @param {HTMLElement} control */

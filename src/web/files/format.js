@@ -52,9 +52,9 @@ export function duration(ms) {
         .trim();
 }
 
-/** Local time of day. @param {number} ms */
+/** In UTC, like every time on the page. @param {number} ms */
 export function timeOfDay(ms) {
-  return new Date(ms).toLocaleTimeString("en-GB");
+  return new Date(ms).toLocaleTimeString("en-GB", { timeZone: "UTC" });
 }
 
 /** In UTC, as --from reads it. A producer can send a timestamp that is no date. @param {number} ms */
@@ -154,7 +154,7 @@ function isJson(text) {
   }
 }
 
-/** Changes only white space: JSON.stringify would round large numbers and reorder keys. @param {string} json */
+/** Changes only white space and escapes: JSON.stringify would round large numbers and reorder keys. @param {string} json */
 function indented(json) {
   let depth = 0;
   const line = () => `\n${"  ".repeat(Math.min(depth, 20))}`;
@@ -163,6 +163,7 @@ function indented(json) {
     else if (token === "}" || token === "]") depth -= 1;
     if (token === "{" || token === "[" || token === ",") return token + line();
     if (token === "}" || token === "]") return line() + token;
+    if (token.includes("\\u") && isJson(token)) return JSON.stringify(JSON.parse(token));
     return token === ":" ? ": " : token.trim();
   });
 }

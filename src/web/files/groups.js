@@ -4,11 +4,12 @@ import { resetAction } from "./actions.js";
 import { to } from "./address.js";
 import { get } from "./api.js";
 import { deleteGroupAction } from "./destructive.js";
-import { brokerId, facts, h, show, state, unknown } from "./dom.js";
-import { duration, number, short } from "./format.js";
+import { brokerId, facts, h, problems, show, state, unknown } from "./dom.js";
+import { count, duration, number, short } from "./format.js";
 import { pauseFor } from "./overview.js";
 import { SPAN_MS, plot } from "./plot.js";
 import { mainTable, search, table } from "./table.js";
+import { sum } from "./topics.js";
 
 /** @template Row @typedef {import("./table.js").Column<Row>} Column */
 
@@ -37,15 +38,42 @@ function assigned([topic, partitions]) {
   return `${topic}: ${partitions.join(", ")}`;
 }
 
+/** @type {Column<Rebalance>[]} */
+const REBALANCES = [
+  { name: "Time (UTC)", value: (it) => it.at },
+  { name: "Reason", value: (it) => it.reason, wraps: true },
+  { name: "Member", value: (it) => it.member, wraps: true },
+  { name: "The client's reason", value: (it) => it.client_reason, wraps: true },
+];
+
 /** `null` if no partition has a known lag. @param {GroupLag | undefined} lag */
 function recordsBehind(lag) {
   return lag && lag.unknown_partitions < lag.partitions.length ? lag.lag : null;
 }
 
+/** The lag if the group has read nothing where it has committed nothing. Tables are sorted by it. @param {GroupLag | undefined} lag */
+function mostBehind(lag) {
+  const uncommitted = sum(lag?.partitions ?? [], (it) => it.lag_max);
+  return uncommitted > 0 ? (lag?.lag ?? 0) + uncommitted : recordsBehind(lag);
+}
+
 /** @param {GroupLag | undefined} lag */
 function lagText(lag) {
-  if (!lag || recordsBehind(lag) === null) return unknown(lag?.error);
-  return number(lag.lag) + (lag.unknown_partitions > 0 ? " or more" : "");
+  const most = mostBehind(lag);
+  if (!lag || most === null) return unknown(lag?.error);
+  const isOpen = lag.has_hidden_topics || lag.partitions.some((it) => it.lag === null && it.lag_max === undefined);
+  if (isOpen) return `${number(lag.lag)} or more`;
+  return most > lag.lag ? `${number(lag.lag)} to ${number(most)}` : number(lag.lag);
+}
+
+/** The number of partitions that do not move, or have a warning. @param {GroupLag | undefined} lag */
+function marked(lag) {
+  return (lag?.partitions ?? []).filter((it) => it.still_ms || it.warning).length;
+}
+
+/** @param {GroupLag | undefined} lag */
+function marks(lag) {
+  return marked(lag) > 0 ? state(false, `check ${count(marked(lag), "partition")}`) : "-";
 }
 
 /** Of the partition that is farthest behind. @param {GroupLag | undefined} lag */
@@ -64,7 +92,8 @@ export function groupsTable(lags) {
   /** @type {Column<GroupLag>[]} */
   const columns = [
     { name: "Group", value: (it) => it.group, cell: (it) => h("a", { href: to("groups", it.group) }, it.group), wraps: true },
-    { name: "Lag", value: recordsBehind, cell: lagText, unit: number },
+    { name: "Lag", value: mostBehind, cell: lagText, unit: number },
+    { name: "Progress", value: marked, cell: marks },
     { name: "Behind", value: msBehind, unit: duration },
     { name: "State", value: (it) => it.state },
   ];
@@ -85,7 +114,8 @@ export function groups() {
   /** @type {[Column<ListedGroup>, ...Column<ListedGroup>[]]} */
   const columns = [
     { name: "Name", value: (it) => it.group, cell: (it) => h("a", { href: to("groups", it.group) }, it.group), wraps: true },
-    { name: "Lag", value: (it) => recordsBehind(lags.get(it.group)), cell: (it) => lagText(lags.get(it.group)), unit: number },
+    { name: "Lag", value: (it) => mostBehind(lags.get(it.group)), cell: (it) => lagText(lags.get(it.group)), unit: number },
+    { name: "Progress", value: (it) => -marked(lags.get(it.group)), cell: (it) => marks(lags.get(it.group)) },
     { name: "Behind", value: (it) => msBehind(lags.get(it.group)), unit: duration },
     { name: "State", value: (it) => it.state },
     { name: "Type", value: (it) => it.type },
@@ -111,7 +141,10 @@ function nameOf({ topic, partition }) {
   return `${topic}-${partition}`;
 }
 
-/** Notes since when each partition has unread records and the same committed offset. */
+/**
+ * Notes since when each partition has unread records and the same committed offset. The coordinator knows that from before the view was
+ * opened, but not for share groups.
+ */
 class Standstills {
   /** @type {Map<string, { committed: number | null, since: number }>} */
   #waiting = new Map();
@@ -120,7 +153,7 @@ class Standstills {
   /** @param {PartitionLag[]} partitions @param {number} now */
   note(partitions, now) {
     const entries = partitions
-      .filter(({ lag }) => lag)
+      .filter(({ lag, has_read_all }) => lag && !has_read_all)
       .map((partition) => {
         const before = this.#waiting.get(nameOf(partition));
         const { committed } = partition;
@@ -133,7 +166,7 @@ class Standstills {
   /** For how many milliseconds; 0 if it moves. @param {PartitionLag} partition */
   of(partition) {
     const ms = this.#now - (this.#waiting.get(nameOf(partition))?.since ?? this.#now);
-    return ms >= STILL_AFTER_MS ? ms : 0;
+    return Math.max(ms >= STILL_AFTER_MS ? ms : 0, partition.still_ms ?? 0);
   }
 }
 
@@ -157,6 +190,7 @@ export function group(name) {
   let lag;
   return {
     title: `Group ${name}`,
+    subject: { group: name },
     elements: [summary, actions, h("div", { class: "plots" }, inRecords.element, inTime.element), tables],
     async load() {
       [described] = await get("group", { group: name });
@@ -172,13 +206,19 @@ export function group(name) {
       const { state: State, type: Type, members } = described;
       const Coordinator = brokerId(described.coordinator);
       const stuck = still > 0 ? state(false, number(still)) : 0;
-      show(summary, facts({ State, Members: members.length, Lag: lagText(lag), "Partitions that do not move": stuck, Type, Coordinator }));
+      const figures = facts({ State, Members: members.length, Lag: lagText(lag), "Partitions that do not move": stuck, Type, Coordinator });
+      show(summary, figures, lag.has_hidden_topics && problems(["the group also reads topics that you may not see: their lag is missing"]));
       reset.draw(lag.partitions.map((partition) => partition.topic));
       deletion.draw();
       inRecords.set(history.map(({ at, records }) => [at, records]));
       inTime.set(history.map(({ at, ms }) => [at, ms]));
       const partitions = mainTable("Partitions", partitionColumns(standstills), lag.partitions);
-      show(tables, h("h2", {}, "Partitions"), partitions, h("h2", {}, "Members"), table("Members", MEMBERS, members));
+      show(
+        tables,
+        [h("h2", {}, "Partitions"), ...partitions],
+        [h("h2", {}, "Members"), table("Members", MEMBERS, members)],
+        described.rebalances && [h("h2", {}, "Last rebalances"), table("Rebalances", REBALANCES, described.rebalances.toReversed())],
+      );
     },
   };
 }
@@ -190,20 +230,32 @@ function partitionColumns(standstills) {
     const open = partition.open_transaction;
     if (partition.error) return state(false, partition.error);
     if (partition.end === null) return state(false, "the partition has no leader, or is deleted");
+    if (partition.warning) return state(false, partition.warning + (ms > 0 ? `; has not moved for ${duration(ms)}` : ""));
     // A busy producer always has a transaction open, which explains nothing while it is young.
     if (open && (ms > 0 || (open.age_ms ?? 0) >= STILL_AFTER_MS)) return state(false, transactionText(open));
     if (ms > 0) return state(false, `has not moved for ${duration(ms)}`);
-    return partition.lag === 0 ? state(true, "at the end") : "-";
+    return partition.lag === 0 || partition.has_read_all ? state(true, "at the end") : "-";
   };
   return [
     { name: "Partition", value: nameOf, cell: (it) => h("a", { href: to("topics", it.topic, it.partition) }, nameOf(it)), wraps: true },
-    { name: "Lag", value: (it) => it.lag, cell: (it) => (it.lag === null ? "unknown" : number(it.lag)), unit: number },
-    { name: "Progress", value: (it) => -standstills.of(it), cell: progress, wraps: true },
-    { name: "Consumer", value: (it) => (it.client === null ? "none" : `${it.client} on ${it.host}`), wraps: true },
+    { name: "Lag", value: (it) => it.lag ?? it.lag_max, cell: partitionLagText, unit: number },
+    { name: "Progress", value: (it) => -standstills.of(it) - Number(Boolean(it.warning)), cell: progress, wraps: true },
+    { name: "Consumer", value: consumers, wraps: true },
     { name: "Behind", value: (it) => it.behind_ms, unit: duration },
     { name: "Committed", value: (it) => it.committed, unit: String },
     { name: "End offset", value: (it) => it.end, unit: String },
   ];
+}
+
+/** @param {PartitionLag} partition */
+function partitionLagText({ lag, lag_max }) {
+  return lag !== null ? number(lag) : lag_max === undefined ? "unknown" : `up to ${number(lag_max)}`;
+}
+
+/** Several members of a share group may hold one partition. @param {PartitionLag} partition */
+function consumers(partition) {
+  const all = partition.client === null ? [] : [partition, ...(partition.other_consumers ?? [])];
+  return all.map(({ client, host }) => `${client} on ${host}`).join(", ") || "none";
 }
 
 /** @param {OpenTransaction} open */

@@ -4,10 +4,13 @@ import { session } from "./account.js";
 import { to } from "./address.js";
 import { get } from "./api.js";
 import { brokerId, facts, h, problems, show, state } from "./dom.js";
-import { bytes, number, short, stateLabel } from "./format.js";
-import { plot } from "./plot.js";
+import { bytes, number, short, stateLabel, timeOfDay } from "./format.js";
+import { SPAN_MS, plot } from "./plot.js";
 import { SETTINGS } from "./settings.js";
 import { mainTable, search, table } from "./table.js";
+
+/** A sample has the traffic of this time before it. */
+const SAMPLE_MS = 5_000;
 
 /**
  * The time until a view is loaded again. The brokers' work grows with the partitions, so the pause does too.
@@ -19,7 +22,7 @@ export function pauseFor(partitions) {
 
 /** @returns {View} */
 export function overview() {
-  const [health, brokers] = [h("div"), h("div")];
+  const [health, gapNotes, brokers] = [h("div"), h("div"), h("div")];
   const records = plot("Records per second", ["in", "out"], short);
   const volume = plot("Bytes per second", ["in", "out"], bytes, 1);
   /** @type {Cluster | undefined} */
@@ -27,7 +30,7 @@ export function overview() {
   /** @type {Sample[]} */
   let traffic = [];
   const plots = h("div", { class: "plots" }, records.element, volume.element);
-  const rest = h("div", { hidden: true }, plots, h("h2", {}, "Brokers"), brokers);
+  const rest = h("div", { hidden: true }, plots, gapNotes, h("h2", {}, "Brokers"), brokers);
   return {
     title: "Overview",
     elements: [health, rest],
@@ -39,7 +42,7 @@ export function overview() {
 
       cluster = await get("cluster");
       // The health matters more, and names the cause.
-      traffic = await get("traffic").catch(() => traffic);
+      traffic = merged(traffic, await get("traffic").catch(() => traffic));
       return pauseFor(cluster.partitions);
     },
     draw() {
@@ -47,11 +50,52 @@ export function overview() {
       rest.hidden = false;
       const warnings = cluster.warnings.map((text) => `warning: ${text}`);
       show(health, summary(cluster), h("div", { role: "status" }, problems([...cluster.problems, ...warnings])));
-      records.set(traffic.map((sample) => [sample.at_ms, sample.records_in, sample.records_out]));
-      volume.set(traffic.map((sample) => [sample.at_ms, sample.bytes_in, sample.bytes_out]));
+      const spans = incompleteSpans(traffic);
+      records.set(
+        traffic.map((sample) => [sample.at_ms, sample.records_in, sample.records_out]),
+        spans,
+      );
+      volume.set(
+        traffic.map((sample) => [sample.at_ms, sample.bytes_in, sample.bytes_out]),
+        spans,
+      );
+      show(gapNotes, spans.length > 0 && gapNote(spans));
       show(brokers, brokerTable(cluster));
     },
   };
+}
+
+/** A broker loses its samples when it stops, so the sums that were loaded with them stay. @param {Sample[]} known @param {Sample[]} loaded */
+function merged(known, loaded) {
+  const missing = (/** @type {Sample} */ sample) => sample.missing_brokers?.length ?? 0;
+  const samples = new Map(loaded.map((sample) => [sample.at_ms, sample]));
+  const newest = loaded.at(-1)?.at_ms ?? 0;
+  for (const old of known.filter(({ at_ms }) => at_ms > newest - SPAN_MS)) {
+    const again = samples.get(old.at_ms);
+    if (!again || missing(old) < missing(again)) samples.set(old.at_ms, old);
+  }
+  return [...samples.values()].sort((a, b) => a.at_ms - b.at_ms);
+}
+
+/** The spans of time whose sums lack some brokers. @param {Sample[]} samples */
+function incompleteSpans(samples) {
+  /** @type {(import("./plot.js").Span & { brokers: number[] })[]} */
+  const spans = [];
+  for (const { at_ms, missing_brokers: brokers } of samples) {
+    const last = spans.at(-1);
+    if (!brokers) continue;
+    if (last?.to === at_ms - SAMPLE_MS && String(last.brokers) === String(brokers)) last.to = at_ms;
+    else spans.push({ from: at_ms - SAMPLE_MS, to: at_ms, brokers });
+  }
+  return spans;
+}
+
+/** @param {ReturnType<typeof incompleteSpans>} spans */
+function gapNote(spans) {
+  const parts = spans.map(({ from, to, brokers }) => {
+    return `${brokers.length > 1 ? "brokers" : "broker"} ${brokers.join(", ")} from ${timeOfDay(from)} to ${timeOfDay(to)}`;
+  });
+  return h("p", { class: "faint" }, `The shaded spans lack the figures of ${parts.join(", and of ")}. The traffic may have been higher.`);
 }
 
 /** @param {Cluster} cluster */

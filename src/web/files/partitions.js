@@ -4,6 +4,7 @@ import { to } from "./address.js";
 import { get } from "./api.js";
 import { brokerId, brokerIds, facts, h, problems, show, state, unknown } from "./dom.js";
 import { bytes, number, stateLabel } from "./format.js";
+import { CHANGES } from "./history.js";
 import { pauseFor } from "./overview.js";
 import { mainTable, table } from "./table.js";
 import { USAGE } from "./topics.js";
@@ -58,13 +59,6 @@ const REPLICAS = [
   { name: "Data", value: (it) => it.standing && stateLabel(it.standing) },
 ];
 
-/** @type {Column<Why["audit"][number]>[]} */
-const AUDIT = [
-  { name: "Time", value: (it) => it.at },
-  { name: "Changed by", value: (it) => it.who, wraps: true },
-  { name: "Change", value: (it) => it.what, wraps: true },
-];
-
 /** @param {string} name @param {string} index @returns {View} */
 export function partition(name, index) {
   const content = h("div");
@@ -90,7 +84,7 @@ export function partition(name, index) {
         why.adding.length + why.removing.length > 0 &&
           h("p", {}, "Reassigning: adding ", brokerIds(why.adding), ", removing ", brokerIds(why.removing), "."),
         [h("h2", {}, "Replicas"), table("Replicas", REPLICAS, why.replicas)],
-        [h("h2", {}, "Requested changes"), table("Requested changes", AUDIT, why.audit)],
+        [h("h2", {}, "Requested changes"), table("Requested changes", CHANGES, why.audit)],
       );
     },
   };

@@ -1,5 +1,6 @@
 // Records as a table. Each row shows the beginning of a record, and expands to all of it.
 
+import { address, here, to } from "./address.js";
 import { h, state } from "./dom.js";
 import { beginning, content, formOf, timestamp, whole } from "./format.js";
 
@@ -23,13 +24,17 @@ const TRANSACTIONS = { aborted: "aborted", open: "in an open transaction" };
 const COPIED_MS = 2_000;
 
 export class RecordTable {
-  /** The records whose rows are expanded. They stay expanded while a live view adds rows. @type {Set<string>} */
-  #expanded = new Set();
   /** The texts for the buttons that copy, by their `data-copy`. @type {Map<string, () => string>} */
   #copies = new Map();
 
-  /** @param {HTMLElement} container Gets the table. It handles the clicks, because `show` keeps no listeners. @param {() => void} redraw */
-  constructor(container, redraw) {
+  /**
+   * @param {string} topic
+   * @param {HTMLElement} container Gets the table. It handles the clicks, because `show` keeps no listeners.
+   * @param {boolean} beginsExpanded
+   */
+  constructor(topic, container, beginsExpanded = false) {
+    this.topic = topic;
+    this.beginsExpanded = beginsExpanded;
     container.addEventListener("click", ({ target }) => {
       if (!(target instanceof HTMLElement)) return;
 
@@ -39,9 +44,15 @@ export class RecordTable {
       const id = target.closest("tr")?.dataset.record;
       const isSelecting = !target.closest("button") && getSelection()?.isCollapsed === false;
       if (!id || isSelecting) return;
-      if (!this.#expanded.delete(id)) this.#expanded.add(id);
-      redraw();
+      const ids = toggled();
+      if (!ids.delete(id)) ids.add(id);
+      location.replace(here({ expanded: [...ids].join() }));
     });
+  }
+
+  /** @param {KafkaRecord} record */
+  isExpanded(record) {
+    return toggled().has(idOf(record)) !== this.beginsExpanded;
   }
 
   /** @param {KafkaRecord[]} records @param {Forms} forms */
@@ -51,18 +62,18 @@ export class RecordTable {
 
     const headings = HEADINGS.map((name) => h("th", { class: (name === "Partition" || name === "Offset") && "number" }, name));
     const rows = records.flatMap((record) => {
-      const id = `partition ${record.partition}, offset ${record.offset}`;
-      const isExpanded = this.#expanded.has(id);
-      return [row(record, forms, id, isExpanded), ...(isExpanded ? [this.#details(record, forms, id)] : [])];
+      const name = `partition ${record.partition}, offset ${record.offset}`;
+      const isExpanded = this.isExpanded(record);
+      return [row(record, forms, name, isExpanded), ...(isExpanded ? [this.#details(record, forms, name)] : [])];
     });
     const table = h("table", { class: "records", "aria-label": "Records" }, h("thead", {}, h("tr", {}, headings)), h("tbody", {}, rows));
     return h("div", { class: "scroll", tabindex: 0, role: "region", "aria-label": "Records" }, table);
   }
 
-  /** @param {KafkaRecord} record @param {Forms} forms @param {string} id */
-  #details(record, forms, id) {
+  /** @param {KafkaRecord} record @param {Forms} forms @param {string} title */
+  #details(record, forms, title) {
     const section = (/** @type {string} */ name, /** @type {() => string} */ text, /** @type {import("./dom.js").Child[]} */ body) => {
-      const label = `Copy the ${name.toLowerCase()} of ${id}`;
+      const label = `Copy the ${name.toLowerCase()} of ${title}`;
       this.#copies.set(label, text);
       const button = h("button", { type: "button", class: "small", "data-copy": label, title: label }, "Copy");
       return [h("dt", {}, name), h("dd", {}, h("pre", {}, body), button)];
@@ -90,23 +101,34 @@ export class RecordTable {
       ofPart("Value", partOf(record, "value", forms)),
       headers.length > 0 && section("Headers", headerText, headerLines),
     ];
-    return h("tr", { class: "details" }, h("td", { colspan: HEADINGS.length }, h("dl", {}, ...sections)));
+    const link = h("a", { href: to("topics", this.topic, record.partition, record.offset) }, "Address of this record");
+    return h("tr", { class: "details" }, h("td", { colspan: HEADINGS.length }, h("dl", {}, ...sections), !this.beginsExpanded && link));
   }
 }
 
-/** @param {KafkaRecord} record @param {Forms} forms @param {string} id @param {boolean} isExpanded */
-function row(record, forms, id, isExpanded) {
+/** @param {KafkaRecord} record */
+function idOf({ partition, offset }) {
+  return `${partition}:${offset}`;
+}
+
+/** The ids of the rows that the user has clicked. They are part of the address. */
+function toggled() {
+  return new Set(address().options.get("expanded")?.split(","));
+}
+
+/** @param {KafkaRecord} record @param {Forms} forms @param {string} name @param {boolean} isExpanded */
+function row(record, forms, name, isExpanded) {
   const preview = (/** @type {Part} */ part) => [
     failure(part.error && "see the details"),
     part.error && " ",
     text(part, (data) => beginning(data, part.form)),
     note(part),
   ];
-  const toggle = h("button", { type: "button", class: "toggle", "aria-expanded": String(isExpanded), "aria-label": `Details of ${id}` });
+  const toggle = h("button", { type: "button", class: "toggle", "aria-expanded": String(isExpanded), "aria-label": `Details of ${name}` });
   const mark = TRANSACTIONS[record.transaction ?? ""];
   return h(
     "tr",
-    { "data-record": id },
+    { "data-record": idOf(record) },
     h("td", {}, toggle, record.timestamp === null ? "-" : timestamp(record.timestamp)),
     h("td", { class: "number" }, record.partition),
     h("td", { class: "number" }, record.offset),

@@ -5,7 +5,7 @@
 /** @type {[Column<Setting>, ...Column<Setting>[]]} */
 export const SETTINGS = [
   { name: "Setting", value: (it) => it.key },
-  { name: "Value", value: (it) => it.value, wraps: true },
+  { name: "Value", value: (it) => (it.is_hidden && it.source !== "default" ? "(hidden)" : it.value), wraps: true },
   { name: "From", value: (it) => SOURCES[it.source] ?? it.source },
 ];
 

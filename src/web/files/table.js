@@ -1,6 +1,6 @@
 // Tables. The main table of a view is searched, sorted and cut into pages by the options of the address.
 
-import { address, here } from "./address.js";
+import { address, fill, here } from "./address.js";
 import { field, form, h } from "./dom.js";
 import { number } from "./format.js";
 
@@ -54,16 +54,16 @@ function cell(column, row) {
 }
 
 /**
- * The search is in the first column.
  * @template Row
  * @param {string} label
  * @param {[Column<Row>, ...Column<Row>[]]} columns
  * @param {Row[]} rows
+ * @param {(row: Row, word: string) => boolean} matches By default, the search is in the first column.
  */
-export function mainTable(label, columns, rows) {
+export function mainTable(label, columns, rows, matches = (row, word) => String(columns[0].value(row)).toLowerCase().includes(word)) {
   const { options } = address();
-  const word = (options.get("search") ?? "").trim().toLowerCase();
-  const found = rows.filter((row) => String(columns[0].value(row)).toLowerCase().includes(word));
+  const word = searchedWord();
+  const found = rows.filter((row) => matches(row, word));
   const by = columns.find((column) => column.name === options.get("sort")) ?? columns[0];
   const descends = options.has("descending");
   found.sort((a, b) => compare(by.value(a), by.value(b)) * (descends ? -1 : 1));
@@ -91,10 +91,20 @@ function compare(a, b) {
   return typeof a === "number" && typeof b === "number" ? Number(a > b) - Number(a < b) : NAMES.compare(String(a), String(b));
 }
 
+/** What the search field has, in lower case. */
+export function searchedWord() {
+  return (address().options.get("search") ?? "").trim().toLowerCase();
+}
+
 /** The search field of the main table. @param {string} label */
 export function search(label) {
-  const input = h("input", { type: "search", value: address().options.get("search") });
+  const input = h("input", { type: "search", name: "search", value: address().options.get("search") });
   // Not an entry in the history for each letter.
   input.addEventListener("input", () => location.replace(here({ search: input.value, page: null })));
   return form(() => {}, field(label, input));
 }
+
+// A link or the Back button may lead to the same view with another word.
+addEventListener("hashchange", () => {
+  for (const each of document.forms) fill(each, "[name=search]");
+});

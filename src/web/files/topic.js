@@ -1,12 +1,14 @@
 // The page of one topic: its figures, its actions, and one of its tabs.
 
-import { session } from "./account.js";
-import { to } from "./address.js";
+import { allows, session } from "./account.js";
+import { address, query, to } from "./address.js";
 import { gaps, get } from "./api.js";
+import { clients } from "./clients.js";
 import { alterAction, deleteTopicAction, emptyAction } from "./destructive.js";
-import { facts, h, problems, show } from "./dom.js";
+import { age, facts, h, problems, show } from "./dom.js";
 import { count, number } from "./format.js";
 import { groupsTable, lagPause } from "./groups.js";
+import { limitsOf } from "./limits.js";
 import { pauseFor } from "./overview.js";
 import { offsetsIn, partitionsTable } from "./partitions.js";
 import { records } from "./records.js";
@@ -15,7 +17,7 @@ import { table } from "./table.js";
 import { recordCount, size, sum } from "./topics.js";
 
 /** The labels of the tabs, by the last part of their address. */
-export const TABS = { records: "Records", partitions: "Partitions", groups: "Consumer groups", settings: "Settings" };
+export const TABS = { records: "Records", partitions: "Partitions", groups: "Consumer groups", clients: "Clients", settings: "Settings" };
 
 /** The description of a topic. The tab of records loads much more often, so this keeps a pace of its own. */
 class Summary {
@@ -132,14 +134,14 @@ export function topic(name, chosen, reload) {
   const emptied = () => (tab.restart ?? refresh)();
   const actions = [...(tab.actions ?? []), emptyAction(name, emptied), deleteTopicAction(name)];
 
-  const link = (/** @type {[string, string]} */ [part, label]) =>
-    h("a", { href: to("topics", name, part), "aria-current": part === (chosen ?? "records") && "page" }, label);
-  const tabs = h("nav", { class: "tabs", "aria-label": "Parts of the topic" }, Object.entries(TABS).map(link));
+  const tabs = h("nav", { class: "tabs", "aria-label": "Parts of the topic" }, tabLinks(name, chosen));
   const figures = h("div");
   const bar = h("div", { class: "actions" }, tabs, ...actions.map((action) => action.element));
+  bar.addEventListener("doubt", emptied);
 
   return {
     title: `Topic ${name}`,
+    subject: { topic: name },
     elements: [figures, bar, ...tab.elements],
     needsLogin: tab.needsLogin,
     async load() {
@@ -156,14 +158,26 @@ export function topic(name, chosen, reload) {
       show(figures, summary.elements());
       return Math.min(pause, await tab.load());
     },
-    draw: tab.draw,
+    draw() {
+      tab.draw();
+      show(tabs, tabLinks(name, chosen));
+    },
   };
+}
+
+/** The links keep the search for records, but not the choices of a tab's table. @param {string} name @param {string} chosen */
+function tabLinks(name, chosen = "records") {
+  const kept = query({ ...Object.fromEntries(address().options), search: null, sort: null, descending: null, page: null });
+  return Object.entries(TABS).map(([part, label]) =>
+    h("a", { href: to("topics", name, part) + kept, "aria-current": part === chosen && "page" }, label),
+  );
 }
 
 /** @param {string | undefined} chosen @param {Summary} summary @param {() => void} refresh @returns {Tab} */
 function tabOf(chosen, summary, refresh) {
   if (chosen === "partitions") return partitionsTab(summary);
   if (chosen === "groups") return groupsTab(summary.name);
+  if (chosen === "clients") return clients(summary.name);
   return chosen === "settings" ? settingsTab(summary.name, refresh) : records(summary, refresh);
 }
 
@@ -182,24 +196,25 @@ function groupsTab(name) {
   const content = h("div");
   /** @type {GroupLag[] | undefined} */
   let groups;
-  let dueAt = 0;
+  let [loadedAt, dueAt] = [0, 0];
   return {
     elements: [content],
     async load() {
       // The lag of many groups costs more than the figures of the topic, so it is loaded less often.
       if (Date.now() >= dueAt) {
         groups = await get("lag", { topic: name });
-        dueAt = Date.now() + lagPause(groups);
+        loadedAt = Date.now();
+        dueAt = loadedAt + lagPause(groups);
       }
       return dueAt - Date.now();
     },
-    draw: () => groups && show(content, groupsTable(groups)),
+    draw: () => groups && show(content, groupsTable(groups), age(loadedAt, dueAt - loadedAt)),
   };
 }
 
 /** @param {string} name @param {() => void} refresh @returns {Tab} */
 function settingsTab(name, refresh) {
-  const content = h("div");
+  const [limits, content] = [h("div"), h("div")];
   const alter = alterAction(name, refresh);
   /** @type {Setting[] | undefined} */
   let settings;
@@ -216,15 +231,17 @@ function settingsTab(name, refresh) {
   });
 
   return {
-    elements: [content],
+    elements: [limits, content],
     actions: [alter],
     async load() {
+      // A user may see the limits of a topic without its settings.
+      show(limits, limitsOf(name, await get("limits")));
       settings = await get("settings", { topic: name });
       settings.sort((a, b) => Number(a.source === "default") - Number(b.source === "default"));
       return Infinity;
     },
     draw() {
-      const columns = session.access?.destructive_actions ? [...SETTINGS, change] : SETTINGS;
+      const columns = allows("alter-topic") ? [...SETTINGS, change] : SETTINGS;
       if (settings) show(content, table("Settings", columns, settings));
     },
   };

@@ -6,6 +6,8 @@ declare const uPlot: typeof import("uplot");
 interface View {
   title: string;
   elements: Node[];
+  /** The topic or the group that its actions change. */
+  subject?: { topic: string } | { group: string };
   /** It may show nothing without a login, so the form is not folded. */
   needsLogin?: boolean;
   /** Asks the broker, and returns the milliseconds until it should be asked again. */
@@ -37,12 +39,15 @@ interface Routes {
   broker: Setting[];
   acls: Acl[];
   users: User[];
+  clients: Clients;
+  history: Changes;
+  limits: PrefixLimits[];
 }
 
 interface Actions {
   produce: { partition: number; offset: number; key_schema_id?: number; value_schema_id?: number };
   create: { name: string };
-  preview: Move[];
+  preview: { moves: Move[]; time_ms: number | null };
   reset: Move[];
   "empty-topic": unknown;
   "delete-topic": unknown;
@@ -102,6 +107,7 @@ interface Sample {
   bytes_in: number;
   records_out: number;
   bytes_out: number;
+  missing_brokers?: number[];
 }
 
 interface Usage {
@@ -158,6 +164,7 @@ interface Setting {
   key: string;
   value: string | null;
   source: string;
+  is_hidden?: boolean;
 }
 
 interface Why {
@@ -169,7 +176,51 @@ interface Why {
   removing: number[];
   recovering: boolean;
   replicas: { broker: number; state: string; member: string | null; standing: string | null; preferred: boolean }[];
-  audit: { at: string; who: string; what: string }[];
+  audit: Change[];
+}
+
+type Change = Record<"at" | "who" | "what", string>;
+
+interface Changes {
+  entries: Change[];
+  left_out: number;
+  begins: string | null;
+  has_gaps: boolean;
+}
+
+interface Clients {
+  clients: Client[];
+  has_only_own: boolean;
+  offline_brokers: number[];
+}
+
+interface Client {
+  user: string | null;
+  client_id: string;
+  host: string;
+  software: string | null;
+  connections: number;
+  requests_per_second: number;
+  bytes_in_per_second: number;
+  bytes_out_per_second: number;
+  throttled_seconds: number;
+  denials: number;
+  failed_logins: number;
+  writes: string[];
+  reads: string[];
+  has_more_topics: boolean;
+  brokers: number[];
+}
+
+interface PrefixLimits {
+  prefix: string;
+  limits: Record<string, string>;
+  partitions: number;
+  bytes: number;
+  replicas: number | null;
+  retention_ms: number | null;
+  breaches: string[];
+  fullest_broker: number | null;
 }
 
 interface ListedGroup {
@@ -182,9 +233,18 @@ interface Group extends ListedGroup {
   coordinator: number;
   assignor: string;
   members: { member: string; client: string; host: string; assignment: Record<string, number[]> | null }[];
+  rebalances?: Rebalance[];
+}
+
+interface Rebalance {
+  at: string;
+  reason: string;
+  member: string | null;
+  client_reason: string | null;
 }
 
 interface GroupLag {
+  has_hidden_topics?: boolean;
   group: string;
   state: string;
   error?: string;
@@ -202,6 +262,11 @@ interface PartitionLag {
   behind_ms: number | null;
   client: string | null;
   host: string | null;
+  other_consumers?: { client: string; host: string }[];
+  lag_max?: number;
+  still_ms?: number;
+  has_read_all?: boolean;
+  warning?: string;
   open_transaction?: OpenTransaction;
   error?: string;
 }
@@ -216,8 +281,7 @@ interface OpenTransaction {
 type Access = RecordAccess & {
   logged_in_as: string | null;
   offers_login: boolean;
-  actions: boolean;
-  destructive_actions: boolean;
+  actions: (keyof Actions)[];
   overview: boolean;
 };
 
@@ -251,6 +315,10 @@ interface Found {
   left: number;
   next: string;
   previous: string;
+  seeking: string | null;
+  from_ms: number | null;
+  hint: string | null;
+  deleted: number;
   at_end: boolean;
   at_start: boolean;
   failed: [number, string][];

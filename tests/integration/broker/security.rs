@@ -7,7 +7,9 @@ use bytes::Bytes;
 use harness::certificates::Authority;
 use harness::client::{batch, fetch_partition, fetch_request, named, now_ms, produce, produce_request, text};
 use harness::{TIMEOUT, eventually};
-use ketcd::client::messages::alter_user_scram_credentials_request::ScramCredentialUpsertion;
+use ketcd::client::messages::alter_user_scram_credentials_request::{
+    ScramCredentialDeletion, ScramCredentialUpsertion,
+};
 use ketcd::client::messages::create_acls_request::AclCreation;
 use ketcd::client::messages::create_delegation_token_request::CreatableRenewers;
 use ketcd::client::messages::create_topics_request::{CreatableTopic, CreatableTopicConfig};
@@ -275,6 +277,13 @@ async fn old_password_is_invalid_for_plain_after_a_change_of_one_credential() {
         assert!(log_in(password).await.is_ok(), "{password}");
         assert!(log_in("builder").await.is_err());
     }
+
+    let last = ScramCredentialDeletion::default().with_name(text("bob")).with_mechanism(1);
+    let request = AlterUserScramCredentialsRequest::default().with_deletions(vec![last]);
+    assert_eq!(admin.call(&request).await.unwrap().results[0].error_code, 0);
+    let log_in = |password| secured.connect("SASL_PLAINTEXT", Some((Mechanism::Plain, "bob", password)));
+    assert!(log_in("new").await.is_ok(), "the remaining credential counts");
+    assert!(log_in("newer").await.is_err());
     secured.broker.stop().await;
 }
 

@@ -59,7 +59,7 @@ fn similar_spelling_never_suggests_what_deletes() {
 fn trim_of_a_compacted_topic_names_the_cause_and_a_command_that_allows_it() {
     let broker = Broker::start_ephemeral(&["--topic", "state:1:1:compact"]);
     broker.run_with(&["topic", "produce", "state", "--key", "k"], "v\n").ok();
-    let trim = || broker.run(&["topic", "trim", "state", "--before", "end", "--yes"]);
+    let trim = || broker.run(&["topic", "trim", "state", "--before", "1", "--yes"]);
 
     let refused = trim();
     assert!(refused.code == 1 && refused.stderr.contains("the topic is compacted"), "{refused:?}");
@@ -67,6 +67,31 @@ fn trim_of_a_compacted_topic_names_the_cause_and_a_command_that_allows_it() {
     let advice = refused.stderr.lines().find_map(|line| line.split_once("allow it: ketcd ")).unwrap().1;
     broker.run(&advice.split(' ').collect::<Vec<_>>()).ok();
     harness::eventually_blocking("the trim is allowed", || trim().code == 0);
+}
+
+#[test]
+fn compacted_topic_is_emptied_without_a_change_of_its_settings() {
+    let mut broker = Broker::start_dev(&["--topic", "state:1:1:compact"]);
+    broker.run_with(&["topic", "produce", "state", "--key", "k"], "old\n").ok();
+    let settings = broker.run(&["config", "describe", "--topic", "state"]).ok();
+
+    broker.run(&["topic", "trim", "state", "--before", "end", "--yes"]).ok();
+    broker.run_with(&["topic", "produce", "state", "--key", "l"], "new\n").ok();
+    broker.stop();
+    broker.start();
+
+    assert_eq!(broker.run(&["topic", "consume", "state", "--from", "start", "-e"]).ok(), "new\n");
+    assert_eq!(broker.run(&["config", "describe", "--topic", "state"]).ok(), settings);
+}
+
+#[test]
+fn removal_of_a_misspelled_setting_is_refused() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    for command in ["topic alter t --delete-config retension.ms", "config unset log.retension.ms"] {
+        let refused = broker.run(&command.split(' ').collect::<Vec<_>>());
+        assert!(refused.code == 1 && refused.stderr.contains("retention.ms"), "{refused:?}");
+    }
+    broker.run(&["config", "unset", "log.retention.ms"]).ok();
 }
 
 #[test]

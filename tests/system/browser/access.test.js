@@ -3,7 +3,7 @@ import { once } from "node:events";
 import { get } from "node:http";
 import { test } from "node:test";
 
-import { WITH_ACLS, column, dev, eventually, isReadable, logIn, open, openTab, sees } from "./harness.js";
+import { WITH_ACLS, column, dev, eventually, isReadable, logIn, open, openAs, openTab, sees } from "./harness.js";
 
 test("records need a login, and the user's access rules apply", async () => {
   const broker = await dev("--sasl", "--topic", "orders,salaries");
@@ -91,6 +91,50 @@ test("a user needs no token, and sees what the ACLs allow", async () => {
   assert.equal((await fetch(`${broker.url}/metrics`, { headers })).status, 401);
 });
 
+test("a user logs in over TLS, and the view is cleared when the session ends", async () => {
+  const broker = await dev(...WITH_ACLS, "--tls", "--set", "admin.tls=true", "--set", "admin.token=sesame");
+  assert.match(broker.url, /^https:/);
+  for (const user of ["ann", "bob"]) await broker.addUser(user, "--cluster --operation describe");
+  await broker.run("acl add --user * --topic everybody --operation read");
+  const page = await openAs(`${broker.url}/#/access?search=ann`, "ann");
+  assert.equal(await page.locator(":focus").innerText(), "ACLs and users");
+  await eventually(async () => assert.deepEqual(await column(page, "ACLs"), ["User:*", "User:ann"]));
+  assert.deepEqual(await column(page, "Users"), ["ann"]);
+
+  // With the token, the port stays open after the session.
+  await page.evaluate(() => sessionStorage.setItem("token", "sesame"));
+  await broker.run("user delete ann --yes");
+  await page.clock.fastForward(10_000);
+  await sees(page, /your session has ended.*Log in as a user of the cluster to see ACLs/s);
+  assert.equal(await page.locator("table").count(), 0);
+
+  await logIn(page, "bob", "password");
+  await sees(page, "User:*");
+  await broker.run("acl delete --user bob --cluster --yes");
+  await page.clock.fastForward(10_000);
+  await sees(page, "the ACLs do not allow");
+  await eventually(async () => assert.equal(await page.locator("table").count(), 0));
+});
+
+test("a session that has expired is announced", async () => {
+  const broker = await dev("--sasl", "--topic", "orders");
+  await broker.addUser("ann");
+  await broker.produce("orders", [{ value: "an order" }]);
+  const page = await openAs(`${broker.url}/#/topics/orders`, "ann");
+  await sees(page, "an order");
+  // After an hour, the broker treats a session as it treats one that it has ended.
+  const headers = { "ketcd-session": await page.evaluate(() => sessionStorage.session) };
+  await broker.fetch("session", { method: "DELETE", headers });
+  await sees(page, /your session has ended.*Log in as a user of the cluster, or give the token/s);
+  assert.doesNotMatch(await page.locator("main").innerText(), /an order|Logged in/);
+});
+
+test("a secret that is set differs from one that is not", async () => {
+  const broker = await dev("--set", "admin.metrics.token=scrape");
+  const page = await open(`${broker.url}/#/brokers/0?search=token`);
+  await sees(page, /admin.metrics.token\s+\(hidden\).*admin.token\s+-/s);
+});
+
 test("a cluster without logins shows records only to a user with a password", async () => {
   const broker = await dev("--topic", "orders", "--set", "admin.records.open=false");
   await broker.run("user add ann --password-file -", "password");
@@ -120,12 +164,14 @@ test("the token, the host name and the site are checked", async () => {
   const broker = await dev("--set", "admin.token=sesame", "--set", "admin.hosts=kafka.shop.example");
   for (const route of ["cluster", "session", "records?topic=a"]) assert.equal((await broker.fetch(route)).status, 401, route);
   const page = await open(broker.url);
+  await sees(page, "Log in as a user");
+  assert.equal(await page.locator(".problems").count(), 0);
   for (const token of ["wrong €", "sesame"]) {
     await eventually(async () => assert.equal(await page.getByLabel("Token").inputValue(), ""));
     await page.getByLabel("Token").fill(token);
     await page.keyboard.press("Enter");
+    await sees(page, token === "sesame" ? "✓ healthy" : "the token is wrong");
   }
-  await sees(page, "✓ healthy");
 
   const ask = async (/** @type {string} */ path, /** @type {Record<string, string>} */ headers) => {
     const { hostname, port } = new URL(broker.url);

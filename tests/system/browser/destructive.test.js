@@ -1,7 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { MARKUP, WITH_ACLS, column, dev, eventually, isReadable, logIn, open, openTab, sees } from "./harness.js";
+import { MARKUP, WITH_ACLS, column, confirm, dev, eventually, logIn, open, openTab, sees } from "./harness.js";
 
 /** Each route with a request for the topic "orders" or the group "shop", and the words of its line in the log. */
 const ACTIONS = [
@@ -27,19 +27,6 @@ async function assertUntouched(broker) {
   assert.doesNotMatch(broker.log.text, /asks to/);
 }
 
-/** Opens an action's form, and sends it with the name. @param {import("./harness.js").Page} page @param {string} title @param {string} name */
-async function confirm(page, title, name) {
-  const form = page.locator("details", { hasText: title });
-  if ((await form.getAttribute("open")) === null) await form.locator("summary").click();
-  const button = form.getByRole("button", { name: title });
-
-  await form.getByLabel("Type the name").fill(name.slice(1));
-  assert.ok(await button.isDisabled());
-  await form.getByLabel("Type the name").fill(name);
-  await isReadable(page);
-  await button.click();
-}
-
 test("a topic is emptied, changed and deleted after its name is typed", async () => {
   const broker = await shop();
   const page = await open(`${broker.url}/#/topics/orders`);
@@ -62,6 +49,7 @@ test("a topic is emptied, changed and deleted after its name is typed", async ()
 
   await confirm(page, "Delete the topic", "orders");
   await eventually(async () => assert.deepEqual(await column(page, "Topics"), ["__consumer_offsets"]));
+  await sees(page, "✓ the topic orders is deleted");
 });
 
 test("a group with markup in its name is deleted after that name is typed", async () => {
@@ -72,12 +60,26 @@ test("a group with markup in its name is deleted after that name is typed", asyn
   await eventually(async () => assert.deepEqual(await column(page, "Groups"), ["shop"]));
 });
 
-test("a compacted topic says why it cannot be emptied", async () => {
+test("a compacted topic is emptied, and keeps its settings", async () => {
   const broker = await dev("--topic", "state:1:1:compact");
   await broker.produce("state", [{ key: "k", value: "v" }]);
+  const settings = await broker.run("config describe --topic state");
   const page = await open(`${broker.url}/#/topics/state`);
+  await sees(page, /Records\s+up to 1/);
   await confirm(page, "Empty the topic", "state");
-  await sees(page, /Records\s+up to 1.*the topic is compacted.*cleanup.policy=compact,delete/s);
+  await sees(page, /the records are deleted.*0 records/s);
+  assert.equal(await broker.run("config describe --topic state"), settings);
+  assert.doesNotMatch(await broker.run("history --topic state"), /cleanup.policy.*delete/);
+});
+
+test("a setting that does not exist cannot get its default", async () => {
+  const broker = await shop();
+  const page = await open(`${broker.url}/#/topics/orders/settings`);
+  await page.getByRole("button", { name: "Change retention.ms" }).click();
+  await page.getByLabel("Setting", { exact: true }).fill("retension.ms");
+  await page.getByLabel("Use the default").check();
+  await confirm(page, "Change a setting", "orders");
+  await sees(page, /nothing was changed.*retension.ms.*retention.ms/);
 });
 
 test("nothing happens without the setting, without the name, or for another site", async () => {

@@ -1,9 +1,7 @@
 import assert from "node:assert/strict";
 import { test } from "node:test";
 
-import { Kafka, logLevel } from "kafkajs";
-
-import { TIMEOUT_MS, column, dev, eventually, isReadable, open, openTab, sees } from "./harness.js";
+import { column, confirm, dev, eventually, isReadable, open, openTab, sees } from "./harness.js";
 
 // A paused broker stays registered, and keeps its partitions, until its session ends.
 const cluster = await dev("--nodes", "3", "--topic", "orders:3,ledger:1", "--set", "etcd.session.ttl=300s");
@@ -17,9 +15,7 @@ for (const topic of ["orders", "single"]) {
 }
 
 test("transactions are marked in records, and named where they hold a group back", async (t) => {
-  const limits = { connectionTimeout: TIMEOUT_MS, requestTimeout: TIMEOUT_MS };
-  const kafka = new Kafka({ brokers: [cluster.address], logLevel: logLevel.NOTHING, ...limits });
-  const producer = kafka.producer({ transactionalId: "payments", transactionTimeout: 600_000, retry: { retries: 20 } });
+  const producer = cluster.kafka().producer({ transactionalId: "payments", transactionTimeout: 600_000, retry: { retries: 20 } });
   await producer.connect();
   t.after(() => producer.disconnect());
   const begin = async (/** @type {string[]} */ ...values) => {
@@ -91,6 +87,18 @@ test("a paused broker leaves gaps with their cause in views and commands", async
   await sees(page, /3 records/);
   const times = await column(page, "Records");
   assert.deepEqual(times, times.toSorted().toReversed(), "the old record of the partition that is back is not the newest");
+  await page.close();
+});
+
+test("an action that times out says that it may have happened, and the view is loaded again", async (t) => {
+  await cluster.run("topic create doubtful -p 3 -r 1");
+  await cluster.produce("doubtful", spread("doubtful"));
+  const page = await open(`${cluster.url}/#/topics/doubtful`);
+  await sees(page, "3 records");
+  process.kill(cluster.pidOf(3), "SIGSTOP");
+  t.after(() => process.kill(cluster.pidOf(3), "SIGCONT"));
+  await confirm(page, "Empty the topic", "doubtful");
+  await sees(page, /may or may not be deleted.*the action may have happened.*\n0 records/s);
   await page.close();
 });
 

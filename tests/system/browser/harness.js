@@ -12,6 +12,7 @@ import { after } from "node:test";
 import { setTimeout as sleep } from "node:timers/promises";
 
 import axe from "axe-core";
+import { Kafka, logLevel } from "kafkajs";
 import { chromium } from "playwright-core";
 
 /** @typedef {import("playwright-core").Page} Page */
@@ -110,6 +111,18 @@ export class Dev {
     );
   }
 
+  /** A client of it, for what the commands cannot do. @param {string} [clientId] */
+  kafka(clientId) {
+    const limits = { connectionTimeout: TIMEOUT_MS, requestTimeout: TIMEOUT_MS };
+    return new Kafka({ brokers: [this.address], clientId, logLevel: logLevel.NOTHING, ...limits });
+  }
+
+  /** Adds a user whose password is "password". @param {string} name @param {string[]} grants Options of `ketcd acl add`. */
+  async addUser(name, ...grants) {
+    await this.run(`user add ${name} --password-file -`, "password");
+    for (const grant of grants) await this.run(`acl add --user ${name} ${grant}`);
+  }
+
   /** @param {string} path @param {RequestInit} [request] */
   fetch(path, request) {
     return fetch(`${this.url}/api/${path}`, request);
@@ -141,6 +154,14 @@ export async function open(url, options = {}) {
   return page;
 }
 
+/** Opens a new tab, and logs in as a user of `addUser`. @param {string} url @param {string} user */
+export async function openAs(url, user) {
+  const page = await open(url, { ignoreHTTPSErrors: true });
+  await logIn(page, user, "password");
+  await sees(page, `Logged in as ${user}`);
+  return page;
+}
+
 /** Repeats a check until it passes. @param {() => Promise<unknown>} check */
 export async function eventually(check) {
   for (const end = Date.now() + TIMEOUT_MS; ; await sleep(100)) {
@@ -163,6 +184,19 @@ export function sees(page, wanted) {
 /** The texts of one column of a table. @param {Page} page @param {string} name */
 export function column(page, name, index = 1) {
   return page.locator(`table[aria-label="${name}"] td:nth-child(${index})`).allInnerTexts();
+}
+
+/** Opens the form of a destructive action, and sends it with the name. @param {Page} page @param {string} title @param {string} name */
+export async function confirm(page, title, name) {
+  const form = page.locator("details", { hasText: title });
+  if ((await form.getAttribute("open")) === null) await form.locator("summary").click();
+  const button = form.getByRole("button", { name: title });
+
+  await form.getByLabel("Type the name").fill(name.slice(1));
+  assert.ok(await button.isDisabled());
+  await form.getByLabel("Type the name").fill(name);
+  await isReadable(page);
+  await button.click();
 }
 
 /** Opens a tab of a topic's page. @param {Page} page @param {string} name */

@@ -46,6 +46,21 @@ fn records_are_found_and_shown_as_text() {
 }
 
 #[test]
+fn live_table_shows_or_counts_every_record() {
+    run(&["node", "--test-reporter=spec", "live.test.js"]);
+}
+
+#[test]
+fn groups_show_who_is_stuck() {
+    run(&["node", "--test-reporter=spec", "groups.test.js"]);
+}
+
+#[test]
+fn users_of_a_shared_cluster_see_what_is_true_and_theirs() {
+    run(&["node", "--test-reporter=spec", "sharing.test.js"]);
+}
+
+#[test]
 fn records_are_written_with_their_schemas() {
     run(&["node", "--test-reporter=spec", "schemas.test.js"]);
 }

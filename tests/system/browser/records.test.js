@@ -35,7 +35,7 @@ test("records are read from the end, an offset or a time, and by a word", async 
     ["Older", series(49, 50, -1)],
     ["Newer", series(149, 100, -1)],
   ])) {
-    await page.getByRole("link", { name: link }).click();
+    await page.getByRole("link", { name: link }).last().click();
     await shows(page, numbers);
   }
   await page.getByLabel("From").fill("start");
@@ -48,7 +48,7 @@ test("records are read from the end, an offset or a time, and by a word", async 
   await page.getByLabel("From").fill("10");
   await page.keyboard.press("Enter");
   await shows(page, series(21, 100, 2));
-  await page.getByRole("link", { name: "Newer" }).click();
+  await page.getByRole("link", { name: "Newer" }).first().click();
   await shows(page, series(221, 15, 2));
   await shows(await open(page.url()), series(221, 15, 2));
   await page.getByLabel("From").fill(new Date(START_MS + 245).toISOString());
@@ -73,6 +73,84 @@ test("a word is found where JSON escapes it, and exactly", async () => {
     await page.getByRole("button", { name: "Show" }).click();
     await sees(page, isExact ? /1 record among 2.*city/s : "2 records among 2");
   }
+});
+
+test("a field is found by the usual spellings of its path, and a number by all its digits", async () => {
+  await broker.run("topic create paths -p 1");
+  const order = (/** @type {number} */ n) => ({ value: `{"order_id": 1000000000000000123${n}, "items": [{"sku": "sku-${n}"}]}` });
+  await broker.produce("paths", series(40, 10, 1).map(order));
+  const page = await open(`${broker.url}/#/topics/paths`);
+  for (const [word, name] of /** @type {const} */ ([
+    ["100000000000000012345", "$.order_id"],
+    ["sku-47 ", "items[0].sku"],
+  ])) {
+    await page.getByLabel("Word").fill(word);
+    await page.getByLabel("Exact").check();
+    await page.getByLabel("Field or header").fill(name);
+    await page.keyboard.press("Enter");
+    await sees(page, new RegExp(`1 record among 10.*${word.trim()}`, "s"));
+  }
+  await page.close();
+});
+
+test("a position that no record can follow gets a hint", async () => {
+  const page = await open(`${broker.url}/#/topics/numbers/records?from=${START_MS}`);
+  await sees(page, `a time in milliseconds needs an @: @${START_MS}`);
+  await page.goto(`${broker.url}/#/topics/numbers/records?from=5000`);
+  await sees(page, "offset 5000 is beyond the end");
+  await page.close();
+});
+
+test("a jump to a time passes the markers of transactions, which have the time of the clock", async (t) => {
+  await broker.run("topic create events -p 1");
+  const producer = broker.kafka().producer({ transactionalId: "events", retry: { retries: 20 } });
+  await producer.connect();
+  t.after(() => producer.disconnect());
+  const eventMs = (/** @type {number} */ n) => START_MS - 4 * 86_400_000 + n * 60_000;
+  for (const first of series(0, 6, 10)) {
+    const transaction = await producer.transaction();
+    const messages = series(first, 10, 1).map((n) => ({ value: `number ${n}`, timestamp: String(eventMs(n)) }));
+    await transaction.send({ topic: "events", messages });
+    await transaction.commit();
+  }
+
+  const time = new Date(eventMs(45)).toISOString();
+  const page = await open(`${broker.url}/#/topics/events`, { timezoneId: "Europe/Berlin" });
+  await page.getByLabel("From").fill(time.replace("T", " ").replace("Z", ""));
+  await page.keyboard.press("Enter");
+  await shows(page, series(45, 15, 1));
+  await sees(page, `15 records from ${time} on`);
+  assert.equal((await column(page, "Records"))[0], time);
+  assert.equal(await broker.run(`topic consume events --from ${time} -n 1`), "number 45\n");
+  await page.close();
+});
+
+test("the address keeps the records of a page, its expanded rows and its search, and a record has its own", async () => {
+  await broker.run("topic create sent -p 1");
+  await broker.produce("sent", [{ value: '{"city": "Z\\u00fcrich"}' }, { value: "second" }]);
+  const page = await open(`${broker.url}/#/topics/sent/records?word=c`);
+  await page.getByRole("button", { name: "offset 0" }).click();
+  await sees(page, '"city": "Zürich"');
+  await broker.produce("sent", [{ value: "a later record" }]);
+
+  const colleague = await open(page.url());
+  await sees(colleague, /Show new records.*2 records among.*"city": "Zürich"/s);
+  await openTab(colleague, "Settings");
+  await sees(colleague, "retention.ms");
+  await openTab(colleague, "Records");
+  await sees(colleague, /2 records among/);
+  await colleague.getByLabel("Show as").selectOption("hex");
+  await sees(colleague, "73 65 63");
+  await colleague.goBack();
+  await sees(colleague, "second");
+  assert.equal(await colleague.getByLabel("Show as").inputValue(), "");
+
+  await page.getByRole("link", { name: "Address of this record" }).click();
+  await sees(page, /Record 0 of sent-0.*"city": "Zürich"/s);
+  await isReadable(page);
+  await page.goto(`${broker.url}/#/topics/sent/0/9`);
+  await sees(page, "no record at this offset");
+  await Promise.all([page.close(), colleague.close()]);
 });
 
 test("new records come by themselves when the view is live", async () => {
@@ -132,7 +210,7 @@ test("keys, headers and values stay text, and only binary ones are shown in hex"
   );
 });
 
-test("twenty records fit on a screen, and an expanded one stays open and is copied whole", async () => {
+test("twenty records fit on a screen, and an expanded one is copied whole", async () => {
   const value = JSON.stringify({ text: "x".repeat(20_000) });
   await broker.run("topic create copied -p 1");
   await broker.produce("copied", [...series(0, 30, 1).map(() => ({ value })), { key: "k", value, headers: [{ key: "h", value: "1" }] }]);
@@ -144,8 +222,7 @@ test("twenty records fit on a screen, and an expanded one stays open and is copi
   assert.ok(twentieth && twentieth.y + twentieth.height <= 1000, JSON.stringify(twentieth));
 
   await page.getByRole("cell", { name: "k", exact: true }).click();
-  await broker.produce("copied", [{ value: "newer" }]);
-  await sees(page, /newer.*Headers\s+h: 1/s);
+  await sees(page, /Live is paused.*Headers\s+h: 1/s);
   const copied = async (/** @type {string} */ part) => {
     const button = page.getByTitle(`Copy the ${part} of partition 0, offset 30`);
     await button.click();
@@ -244,10 +321,11 @@ test("a button offers the records that have arrived since the table was loaded",
 test("a narrow window shows the values beside long keys", async () => {
   await broker.run("topic create keyed");
   await broker.produce("keyed", [{ key: "0b0e3a52-5f0c-4c56-9d0a-0c1f6f1f3a77", value: "an order" }]);
-  const page = await open(`${broker.url}/#/topics/keyed`, { viewport: { width: 683, height: 800 } });
-  await sees(page, "an order");
-
-  const value = await page.locator("td.value").boundingBox();
-  assert.ok(value && value.x + 100 < 683, JSON.stringify(value));
-  await page.close();
+  for (const width of [683, 375]) {
+    const page = await open(`${broker.url}/#/topics/keyed`, { viewport: { width, height: 800 } });
+    await sees(page, "an order");
+    const value = await page.locator("td.value").boundingBox();
+    assert.ok(value && value.x + 100 < width, JSON.stringify(value));
+    await page.close();
+  }
 });

@@ -2,18 +2,10 @@ import assert from "node:assert/strict";
 import { join } from "node:path";
 import { test } from "node:test";
 
-import { Kafka, logLevel } from "kafkajs";
-
 import { MARKUP, TIMEOUT_MS, column, dev, eventually, isReadable, open, openTab, sees, serve } from "./harness.js";
 
 const cluster = await dev("--nodes", "3", "--topic", "orders:3,state:1:3:compact", "--set", "broker.rack=west");
-const kafka = new Kafka({
-  brokers: [cluster.address],
-  clientId: MARKUP,
-  logLevel: logLevel.NOTHING,
-  connectionTimeout: TIMEOUT_MS,
-  requestTimeout: TIMEOUT_MS,
-});
+const kafka = cluster.kafka(MARKUP);
 const orders = (/** @type {number} */ count) =>
   Array.from({ length: count }, (_, index) => ({ partition: index % 3, value: JSON.stringify({ order: index, items: "x".repeat(200) }) }));
 await cluster.produce("orders", orders(30));
@@ -53,12 +45,14 @@ test("routes answer what the commands print", async () => {
     topics: "topic list --internal --size --retention --records",
     "broker?id=2": "config describe --broker 2 --all",
     users: "user list",
+    limits: "limit list",
     groups: "group list",
     cluster: "cluster",
     traffic: "cluster traffic",
     lag: "group lag",
   };
-  const parse = (/** @type {string} */ json) => JSON.parse(json, (key, value) => (/^(usable_bytes|behind_ms)$/.test(key) ? 0 : value));
+  const parse = (/** @type {string} */ json) =>
+    JSON.parse(json, (key, value) => (/^(usable_bytes|behind_ms|still_ms)$/.test(key) ? 0 : value));
   for (const [route, command] of Object.entries(routes)) {
     await eventually(async () =>
       assert.deepEqual(parse(await (await cluster.fetch(route)).text()), parse(await cluster.run(`${command} -o json`))),
@@ -115,13 +109,31 @@ test("the overview shows traffic and a broker that is killed, and comes back aft
     await cluster.run("topic consume orders --from -10 -e");
     assert.match(await page.locator("figcaption").first().innerText(), /in [1-9].*out [1-9]/s);
   });
+  /** @type {Sample[]} */
+  const before = await (await cluster.fetch("traffic")).json();
+  const whole = before.findLast((sample) => !sample.missing_brokers) ?? assert.fail("no sample has all brokers");
+  await page.waitForResponse("**/api/traffic");
   process.kill(cluster.pidOf(3), "SIGKILL");
-  await sees(page, /not healthy.*broker 3 is offline.*ketcd cluster drain 3 --replicas --wait.*under-replicated/s);
+  await sees(page, /not healthy.*broker 3 is offline.*under-replicated/s);
+  assert.ok((await page.locator(".problems code").allInnerTexts()).includes("ketcd cluster drain 3 --replicas --wait"));
+  assert.doesNotMatch(await page.locator("main").innerText(), /`/);
+
+  const lacksBroker = async (/** @type {import("./harness.js").Page} */ view) => {
+    await sees(view, /shaded spans lack the figures of.* broker 3 from/);
+    return [...(await view.locator("main").innerText()).matchAll(/broker 3 from (\S+) to (\S+)[,.]/g)];
+  };
+  const wholeAt = new Date(whole.at_ms).toISOString().slice(11, 19);
+  const hasWhole = (/** @type {RegExpExecArray[]} */ spans) => spans.some(([, from = "", to = ""]) => from < wholeAt && wholeAt <= to);
+  await eventually(async () => assert.ok(!hasWhole(await lacksBroker(page)), "the open page keeps the past"));
+  const later = await open(cluster.url, { timezoneId: "Europe/Berlin" });
+  await eventually(async () => assert.ok(hasWhole(await lacksBroker(later)), "a later page marks the past, in UTC"));
+  await later.close();
   await isReadable(page);
   await start(3);
   await sees(page, "✓ healthy");
   process.kill(cluster.pidOf(1), "SIGKILL");
-  await sees(page, /the broker does not respond.*what you see is from/s);
+  await sees(page, /the broker does not respond.*what you see is from.*Health\s+unknown/s);
+  assert.equal(await page.locator("#view .good").count(), 0);
   await start(1);
   await eventually(async () => assert.equal(await page.locator("#notice").innerText(), ""));
   await sees(page, "✓ healthy");

@@ -220,6 +220,12 @@ impl Offsets {
         self.table.get(group, topic, partition).map(|entry| entry.offset)
     }
 
+    /// Returns the topic and the partition of each offset of a group, and since when that offset has been the
+    /// same.
+    pub fn unchanged_since(&self, group: &str) -> impl Iterator<Item = (&Name, i32, Millis)> {
+        self.table.of_group(group).map(|(key, topic, entry)| (topic, key.partition, entry.unchanged_since()))
+    }
+
     /// The committed offsets; -1 if there is none, also if a deleted topic had the name. With
     /// [`OffsetFetch::require_stable`], UNSTABLE_OFFSET_COMMIT for those that an open transaction may change.
     pub fn fetch(&self, image: &ClusterImage, request: &OffsetFetch) -> Vec<FetchedOffsets> {

@@ -1,6 +1,7 @@
 //! The storage of committed offsets: one ordered map of small entries, about 100 bytes of memory each.
 
 use std::collections::BTreeMap;
+use std::collections::btree_map::Entry;
 use std::ops::{Bound, RangeInclusive};
 
 use ketcd_base::types::{Millis, TopicId};
@@ -44,6 +45,9 @@ pub(super) struct StoredOffset {
     pub(super) leader_epoch: i32,
     pub(super) topic_id: TopicId,
     pub(super) origin: OffsetOrigin,
+    /// For how long before `commit_timestamp` the group has committed this same offset, up to 18 hours. A
+    /// stuck consumer often goes on committing.
+    repeated_seconds: u16,
     /// Rarely used fields.
     extra: Option<Box<OffsetDetails>>,
 }
@@ -73,6 +77,19 @@ impl StoredOffset {
         }
     }
 
+    /// The offset has been the same at least since this time.
+    pub(super) fn unchanged_since(&self) -> Millis {
+        self.commit_timestamp.saturating_sub(Millis::from(self.repeated_seconds) * 1000)
+    }
+
+    /// Takes the values of the next commit.
+    fn replace(&mut self, value: OffsetCommitValue) {
+        let is_repeated = value.offset == self.offset && value.topic_id == self.topic_id;
+        let seconds = value.commit_timestamp / 1000 - self.unchanged_since() / 1000;
+        let seconds = if is_repeated { u16::try_from(seconds.max(0)).unwrap_or(u16::MAX) } else { 0 };
+        *self = Self { repeated_seconds: seconds, ..value.into() };
+    }
+
     /// When the offset expires, if the client set a retention time.
     pub(super) fn expire_timestamp(&self) -> Option<Millis> {
         self.extra.as_ref().map(|extra| extra.expire_timestamp).filter(|at_ms| *at_ms != -1)
@@ -89,6 +106,7 @@ impl From<OffsetCommitValue> for StoredOffset {
             leader_epoch: value.leader_epoch,
             topic_id: value.topic_id,
             origin: value.origin,
+            repeated_seconds: 0,
             extra: (!plain).then(|| Box::new(extra)),
         }
     }
@@ -99,9 +117,13 @@ impl Table {
         let group = self.groups.number_or_new(group);
         let topic = self.topics.number_or_new(topic);
         self.saw_id(topic, value.topic_id);
-        if self.entries.insert(OffsetKey { group, topic, partition }, value.into()).is_none() {
-            self.groups.add_use(group);
-            self.topics.add_use(topic);
+        match self.entries.entry(OffsetKey { group, topic, partition }) {
+            Entry::Occupied(mut stored) => stored.get_mut().replace(value),
+            Entry::Vacant(place) => {
+                place.insert(value.into());
+                self.groups.add_use(group);
+                self.topics.add_use(topic);
+            }
         }
     }
 
