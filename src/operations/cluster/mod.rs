@@ -336,7 +336,38 @@ pub fn some(places: &[String]) -> String {
 
 #[cfg(test)]
 mod tests {
+    use ketcd_client::reports::Status;
+
     use super::*;
+
+    /// Broker 3 is offline, and the metadata has no topic although the brokers have this many.
+    fn with_offline_broker(topics: usize) -> Report {
+        let status = Status { version: String::new(), traffic: Vec::new(), topics: Some(topics) };
+        let fenced = [(3, ("kafka-3".to_owned(), 9092))].into();
+        report(ClusterSnapshot { statuses: [(1, status)].into(), fenced, ..ClusterSnapshot::default() })
+    }
+
+    #[test]
+    fn broker_is_not_called_empty_if_the_acls_hide_topics() {
+        let advises_removal = |report: &Report| report.problems.iter().any(|it| it.contains("unregister"));
+        assert!(advises_removal(&with_offline_broker(0)));
+
+        let restricted = with_offline_broker(1);
+        assert!(!advises_removal(&restricted) && restricted.warnings[0].contains("may not describe"));
+    }
+
+    #[test]
+    fn outage_of_etcd_is_one_line_for_all_brokers() {
+        let outage = |broker| BrokerProblem {
+            broker,
+            kind: ProblemKind::EtcdUnreachable.name().to_owned(),
+            count: 1,
+            text: format!("etcd is unreachable for {broker} s"),
+        };
+        let found = report(ClusterSnapshot { problems: [1, 2, 3].map(outage).into(), ..Default::default() });
+        let outages: Vec<_> = found.problems.iter().filter(|line| line.contains("unreachable")).collect();
+        assert_eq!(outages, ["brokers 1, 2, 3: etcd is unreachable for 1 s"]);
+    }
 
     #[test]
     fn long_partition_list_is_shortened() {

@@ -70,17 +70,15 @@ test("a group that has read everything but a marker is at the end", async (t) =>
   await page.close();
 });
 
-test("offsets outside of the log get warnings", async () => {
+test("offsets outside of the log get warnings", async (t) => {
+  const admin = kafka.admin();
+  t.after(() => admin.disconnect());
   await broker.produce("trimmed", records(1_000));
   await broker.run("topic trim trimmed --before 900 --yes");
   const warnings = { 5000: "the committed offset is 4000 beyond the end", 100: "the group has missed 800 records" };
   for (const [offset, warning] of Object.entries(warnings)) {
     const groupId = `at-${offset}`;
-    const consumer = kafka.consumer({ groupId, maxWaitTimeInMs: 100, sessionTimeout: TIMEOUT_MS, rebalanceTimeout: TIMEOUT_MS });
-    await consumer.subscribe({ topic: "trimmed" });
-    await consumer.run({ autoCommit: false, eachMessage: async () => {} });
-    await consumer.commitOffsets([{ topic: "trimmed", partition: 0, offset }]);
-    await consumer.disconnect();
+    await admin.setOffsets({ groupId, topic: "trimmed", partitions: [{ partition: 0, offset }] });
 
     const page = await open(`${broker.url}/#/groups/${groupId}`);
     await sees(page, `! ${warning}`);

@@ -84,7 +84,7 @@ test("a field is found by the usual spellings of its path, and a number by all i
     ["100000000000000012345", "$.order_id"],
     ["sku-47 ", "items[0].sku"],
   ])) {
-    await page.getByLabel("Word").fill(word);
+    await page.getByRole("searchbox").fill(word);
     await page.getByLabel("Exact").check();
     await page.getByLabel("Field or header").fill(name);
     await page.keyboard.press("Enter");

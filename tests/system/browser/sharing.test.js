@@ -4,26 +4,29 @@ import { test } from "node:test";
 import { MARKUP, WITH_ACLS, column, dev, eventually, isReadable, openAs, openTab, sees } from "./harness.js";
 
 const TOKEN = { headers: { authorization: "Bearer sesame" } };
-const cluster = await dev(...WITH_ACLS, "--nodes", "3", "--topic", "shop.orders:3,salaries:3", "--set", "admin.token=sesame");
-await cluster.addUser(
-  "ann",
-  "--topic shop.orders --operation read --operation write --operation describe-configs",
-  "--group shop --operation read",
-);
-await cluster.addUser("boss", "--cluster --operation describe --operation describe-configs", "--topic * --operation describe");
-await cluster.addUser("watcher", "--cluster --operation describe-configs");
-const everywhere = [0, 1, 2].map((partition) => ({ partition, value: "v" }));
-for (const topic of ["shop.orders", "salaries"]) await cluster.produce(topic, everywhere);
+const TOPICS = ["--topic", "shop.orders:3,salaries:3"];
+const cluster = await withTeams(await dev(...WITH_ACLS, ...TOPICS, "--set", "admin.token=sesame"));
+
+/** Adds a team's user, an administrator, a user who only watches the brokers, and records. @param {import("./harness.js").Dev} broker */
+async function withTeams(broker) {
+  const ofTeam = "--topic shop.orders --operation read --operation write --operation describe-configs";
+  await broker.addUser("ann", ofTeam, "--group shop --operation read");
+  await broker.addUser("boss", "--cluster --operation describe --operation describe-configs", "--topic * --operation describe");
+  await broker.addUser("watcher", "--cluster --operation describe-configs");
+  const everywhere = [0, 1, 2].map((partition) => ({ partition, value: "v" }));
+  for (const topic of ["shop.orders", "salaries"]) await broker.produce(topic, everywhere);
+  return broker;
+}
 
 /** @param {import("./harness.js").Page} page @param {string} route */
 async function fetchAsUserOf(page, route) {
-  return cluster.fetch(route, { headers: { "ketcd-session": await page.evaluate(() => sessionStorage.session) } });
+  return fetch(new URL(`api/${route}`, page.url()), { headers: { "ketcd-session": await page.evaluate(() => sessionStorage.session) } });
 }
 
 test("the clients of the cluster and of a topic are listed, and a team sees only its own", async () => {
   await cluster.run("topic consume shop.orders --from start -e -X sasl.username=ann -X sasl.password=password");
   const boss = await openAs(`${cluster.url}/#/clients`, "boss");
-  await sees(boss, /admin\s+ketcd-cli\s+127.0.0.1.*salaries, shop.orders.*ann\s+ketcd-cli.*shop.orders\s.*#1 #2 #3/s);
+  await sees(boss, /admin\s+ketcd-cli\s+127.0.0.1.*salaries, shop.orders.*ann\s+ketcd-cli.*shop.orders\s.*#0/s);
   await isReadable(boss);
   await boss.goto(`${cluster.url}/#/topics/salaries/clients`);
   await eventually(async () => assert.deepEqual(await column(boss, "Clients"), ["admin"]));
@@ -84,6 +87,9 @@ test("the lag of a group says that it lacks the topics that the user may not see
 });
 
 test("a user who sees no topic gets the true state of the cluster, without the name of a topic", async () => {
+  // Several nodes have no SASL, so the commands and the brokers are anonymous. The web UI still has logins.
+  const acls = ["authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer", "super.users=User:ANONYMOUS"];
+  const cluster = await withTeams(await dev("--nodes", "3", ...TOPICS, ...acls.flatMap((setting) => ["--set", setting])));
   await cluster.run("topic create payroll -p 3 -r 1");
   process.kill(cluster.pidOf(3), "SIGKILL");
   const page = await openAs(cluster.url, "watcher");
@@ -92,8 +98,5 @@ test("a user who sees no topic gets the true state of the cluster, without the n
   const replicas = brokers.map((/** @type {Broker} */ it) => String(it.replicas));
   await eventually(async () => assert.deepEqual(await column(page, "Brokers", 6), replicas));
   assert.doesNotMatch(await (await fetchAsUserOf(page, "cluster")).text(), /payroll|salaries|shop\.orders|__consumer|unregister/);
-
-  const { out } = await cluster.attempt("cluster health -X sasl.username=watcher -X sasl.password=password");
-  assert.match(out, /drain 3.*leave out the topics that you may not describe/s);
   await page.close();
 });
