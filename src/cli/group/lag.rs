@@ -177,7 +177,7 @@ bill   hello  0          120        140  20       py-1      127.0.0.1  3m10s
 bill   hello  1          -          7    unknown  py-1      127.0.0.1  -
 total lag: bill 20 or more (3m10s behind)
 bill in again-0: the committed offset is 7 beyond the end
-bill in hello-0: the committed offset has not moved for 1m
+bill in hello-0: the committed offset has not moved for 1m0s
 bill in hello-1: no offset is committed, and the partition has 7 records
 "
         );

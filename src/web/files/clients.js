@@ -14,11 +14,11 @@ const PAUSE_MS = 5_000;
 /** @type {[Column<Client>, ...Column<Client>[]]} */
 const CLIENTS = [
   { name: "User", value: (it) => it.user ?? "(unknown)" },
-  { name: "Client id", value: (it) => it.client_id, wraps: true },
+  { name: "Client id", value: (it) => it.client_id },
   { name: "Host", value: (it) => it.host },
   { name: "Software", value: (it) => it.software },
-  { name: "Connections", value: (it) => it.connections, cell: (it) => it.connections || "has left", unit: number },
-  { name: "Requests/s", value: (it) => it.requests_per_second, unit: number },
+  { name: "Conns", value: (it) => it.connections, cell: (it) => it.connections || "has left", unit: number },
+  { name: "Req/s", value: (it) => it.requests_per_second, unit: number },
   { name: "In/s", value: (it) => it.bytes_in_per_second, unit: bytes },
   { name: "Out/s", value: (it) => it.bytes_out_per_second, unit: bytes },
   { name: "Writes", value: (it) => it.writes.join(), cell: (it) => topicLinks(it.writes), wraps: true },

@@ -134,12 +134,14 @@ fn active_classic_group_is_described_and_not_changed() {
         assert_eq!(described[0]["members"][0]["assignment"], json!({topic: [1]}));
         let lag = broker.run(&["group", "lag", group, "-o", "json"]).json();
         assert_eq!(
-            lag[0]["partitions"],
-            json!([{
+            lag[0]["partitions"][1],
+            json!({
                 "topic": topic, "partition": 1, "committed": null, "end": 5, "lag": null, "member": member,
-                "client": "tests", "host": "127.0.0.1", "behind_ms": null,
-            }])
+                "client": "tests", "host": "127.0.0.1", "behind_ms": null, "lag_max": 5,
+                "warning": "no offset is committed, and the partition has 5 records",
+            })
         );
+        assert_eq!(lag[0]["partitions"][0]["member"], json!(null), "no member holds the other partition");
         for refused in [
             &["group", "seek", group, "--topic", topic, "--to-earliest", "--yes"][..],
             &["group", "delete", group, "--yes"],

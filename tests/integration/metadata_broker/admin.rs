@@ -2,10 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use etcd_client::{GetOptions, SortOrder, SortTarget};
+use etcd_client::{Event, WatchOptions};
 use futures_util::future::join_all;
 use harness::store::Server;
-use harness::{TIMEOUT, eventually, in_time};
+use harness::{TIMEOUT, in_time};
 use ketcd::metadata::image::{ClusterImage, ConfigEntity, ReplicaEntry};
 use ketcd::metadata::inspect::StoredCluster;
 use ketcd::metadata::txn::partitions::{PartitionChange, Precondition};
@@ -356,18 +356,18 @@ async fn full_audit_trail_loses_only_the_oldest_entries_of_the_user_who_fills_it
     let half = i64::try_from(AUDIT_BYTES_KEPT / 2 / 9_600).unwrap();
     broker.metadata.add_to_trail("User:ops cli@::1", "oldest", 0);
 
-    // Reading the whole trail again and again would leave the writer too little of the processor.
-    let mut etcd = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
-    let last = GetOptions::new().with_prefix().with_sort(SortTarget::Key, SortOrder::Descend).with_limit(20);
+    let etcd = etcd_client::Client::connect([server.endpoint()], None).await.unwrap();
+    let mut watcher = etcd.watch_client().max_decoding_message_size(usize::MAX);
+    let all = WatchOptions::new().with_prefix();
+    let mut written = watcher.watch("/ketcd/test/audit/", Some(all)).await.unwrap();
+    assert!(written.message().await.unwrap().unwrap().created());
     for round in 0..3 {
         let revisions = round * half + 1..=(round + 1) * half;
         let newest = format!("\"revision\":{}", revisions.end());
         revisions.for_each(|n| broker.metadata.add_to_trail(&format!("User:shop {n}@::1"), &filler, n));
-        eventually("the newest entry", async || {
-            let found = etcd.get("/ketcd/test/audit/", Some(last.clone())).await.unwrap();
-            found.kvs().iter().any(|entry| entry.value_str().unwrap().contains(&newest))
-        })
-        .await;
+        let is_newest =
+            |event: &Event| event.kv().is_some_and(|it| it.value_str().unwrap().contains(&newest));
+        while !in_time(written.message()).await.unwrap().unwrap().events().iter().any(is_newest) {}
     }
 
     let trail = broker.metadata.audit_trail(|_| true, usize::MAX).await.unwrap();

@@ -42,6 +42,8 @@ class Digits {
         config.put(StreamsConfig.DEFAULT_KEY_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         config.put(StreamsConfig.DEFAULT_VALUE_SERDE_CLASS_CONFIG, Serdes.StringSerde.class);
         config.put(StreamsConfig.consumerPrefix("auto.offset.reset"), "earliest");
+        // On a busy machine, every transaction can take longer than the default of 10 seconds.
+        config.put(StreamsConfig.producerPrefix("transaction.timeout.ms"), 60_000);
         // Every count is written, not only the last one before a commit.
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
         streams = new KafkaStreams(builder.build(), config);
