@@ -4,12 +4,12 @@
 
 use std::ops::Range;
 
-use kafka_protocol::messages::delete_records_request::DeleteRecordsPartition;
+use kafka_protocol::messages::delete_records_request::{DeleteRecordsPartition, DeleteRecordsTopic};
 use kafka_protocol::messages::delete_records_response::{
     DeleteRecordsPartitionResult, DeleteRecordsTopicResult,
 };
 use kafka_protocol::messages::{DeleteRecordsRequest, DeleteRecordsResponse};
-use ketcd_base::types::Offset;
+use ketcd_base::types::{Offset, words};
 use ketcd_broker::Broker;
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each_partition};
@@ -47,9 +47,32 @@ impl AsyncApi for DeleteRecordsRequest {
             },
         );
         let topics = results.await.into_iter().zip(&self.topics).map(|(partitions, topic)| {
+            note_emptied(&context.broker, &who, topic, &partitions);
             DeleteRecordsTopicResult::default().with_partitions(partitions).with_name(topic.name.clone())
         });
         DeleteRecordsResponse::default().with_topics(topics.collect())
+    }
+}
+
+/// Adds to the history that a user has emptied partitions. Other trims are left out, because Kafka Streams
+/// trims all the time.
+fn note_emptied(
+    broker: &Broker,
+    who: &str,
+    topic: &DeleteRecordsTopic,
+    results: &[DeleteRecordsPartitionResult],
+) {
+    let may_be_done = [ErrorCode::None.code(), ErrorCode::RequestTimedOut.code()];
+    let emptied = topic.partitions.iter().zip(results).filter(|(asked, result)| {
+        asked.unknown_tagged_fields.contains_key(&EMPTYING_TAG) && may_be_done.contains(&result.error_code)
+    });
+    if let partitions @ 1.. = emptied.count() {
+        let partitions = words::count(partitions, "partition");
+        broker.cx.audit(
+            who,
+            format!("emptied topic {}: {partitions} that broker {} leads", topic.name.as_str(), broker.id()),
+            0,
+        );
     }
 }
 

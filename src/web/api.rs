@@ -144,10 +144,13 @@ async fn one_topic(
 }
 
 async fn settings(visitor: Visitor, Query(Topic { topic }): Query<Topic>) -> ApiResult {
+    visitor.may(Operation::DescribeConfigs, ResourceType::Topic, &topic)?;
     respond(visitor, async move |cluster| cluster.describe_configs(&Resource::Topic(topic)).await).await
 }
 
 async fn last_change(visitor: Visitor, Query(of): Query<Partition>) -> ApiResult {
+    visitor.may(Operation::DescribeConfigs, ResourceType::Topic, &of.topic)?;
+    visitor.may_see_brokers()?;
     // The admin token alone does not open the history, which names users.
     let sees_history = visitor.user.is_some() || !visitor.broker.broker_config().is_secured();
     respond(visitor, async move |cluster| {

@@ -148,7 +148,13 @@ impl HttpFailure {
 
 impl From<Error> for HttpFailure {
     fn from(error: Error) -> Self {
+        let denials = [
+            ErrorCode::TopicAuthorizationFailed,
+            ErrorCode::GroupAuthorizationFailed,
+            ErrorCode::ClusterAuthorizationFailed,
+        ];
         let status = match error.kind {
+            _ if denials.into_iter().any(|code| error.is(code)) => StatusCode::FORBIDDEN,
             ErrorKind::InvalidInput => StatusCode::BAD_REQUEST,
             ErrorKind::Unreachable | ErrorKind::Temporary => StatusCode::SERVICE_UNAVAILABLE,
             ErrorKind::Internal => StatusCode::INTERNAL_SERVER_ERROR,

@@ -9,6 +9,7 @@ use axum::routing::get;
 use axum::{Json, Router};
 use ketcd_base::types::random;
 use ketcd_base::{info, warn};
+use ketcd_broker::admin::topics::is_internal;
 use ketcd_broker::auth::users;
 use ketcd_handlers::sasl_authenticate::has_password;
 use ketcd_operations::prelude::*;
@@ -40,6 +41,8 @@ struct Access {
     actions: Vec<Action>,
     /// Whether the visitor may see the brokers and the health.
     overview: bool,
+    /// Whether ACLs may hide topics and groups from the visitor.
+    has_acls: bool,
 }
 
 /// The topic or the group that the page shows.
@@ -53,6 +56,7 @@ async fn describe(visitor: Visitor, Query(Subject { topic, group }): Query<Subje
     let keys = visitor.broker.broker_config();
     let gives_more = visitor.is_known("").is_err() || keys.admin_actions_enable && visitor.may_act().is_err();
     let (candidates, name) = match (topic, group) {
+        (Some(topic), _) if is_internal(&topic) => (&[Action::AlterTopic][..], topic),
         (Some(topic), _) => (&Action::OF_TOPIC[..], topic),
         (_, Some(group)) => (&Action::OF_GROUP[..], group),
         _ => (&[Action::Create][..], String::new()),
@@ -62,6 +66,7 @@ async fn describe(visitor: Visitor, Query(Subject { topic, group }): Query<Subje
         offers_login: gives_more && why_no_login(keys, visitor.address).is_none(),
         actions: candidates.iter().copied().filter(|it| it.check(&visitor, &name).is_ok()).collect(),
         overview: visitor.may_see_brokers().is_ok(),
+        has_acls: visitor.permissions().is_some(),
         logged_in_as: visitor.user,
     })
 }

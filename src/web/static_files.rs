@@ -36,6 +36,7 @@ const FILES: &[(&str, &str)] = files![
     "record-table.js",
     "records.js",
     "settings.js",
+    "standstills.js",
     "style.css",
     "table.js",
     "topic.js",

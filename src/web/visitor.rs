@@ -98,6 +98,9 @@ impl Visitor {
         let wanted = format!("{operation} {kind}").to_lowercase();
         let wanted = match kind {
             ResourceType::Cluster => format!("see this: it needs the {operation} permission on the cluster"),
+            _ if operation == Operation::DescribeConfigs => {
+                format!("see this: it needs the {operation} permission on topic {name:?}")
+            }
             _ => format!("{wanted} {name:?}"),
         };
         Err(HttpFailure::new(

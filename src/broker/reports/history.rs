@@ -11,13 +11,14 @@ use super::why::time;
 const ENTRIES_MAX: usize = 10_000;
 
 /// The words that stand before the name of a topic in the entries about that topic.
-const BEFORE_TOPICS: [&str; 11] = [
+const BEFORE_TOPICS: [&str; 12] = [
     "created topic ",
     "created mirror ",
     "brought back topic ",
     "brought back mirror ",
     "raised topic ",
     "deleted topic ",
+    "emptied topic ",
     "changed mirror ",
     "changed configuration of topic ",
     "replaced configuration of topic ",

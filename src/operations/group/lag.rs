@@ -9,7 +9,7 @@ use super::blocked::oldest_transactions;
 use super::committed::{Offsets, committed};
 use super::list::list;
 use super::members::{Group, describe, no_such_group, remove_hidden};
-use super::partition_lag::PartitionLag;
+use super::partition_lag::{PartitionLag, STILL_AFTER_MS};
 use super::share::{Lags, start_offsets};
 use crate::client::first_records::FirstRecords;
 use crate::client::incomplete::may_pass;
@@ -124,9 +124,10 @@ async fn add_ages_of_records(cluster: &mut Cluster, partitions: &mut [PartitionL
         partition.behind_ms = if partition.has_read_all || partition.lag == Some(0) {
             Some(0)
         } else {
+            // A time far ahead says nothing about how long the record has waited.
             finding
                 .and_then(|it| it.timestamp)
-                .filter(|ms| *ms >= 0)
+                .filter(|ms| (0..now_ms + STILL_AFTER_MS).contains(ms))
                 .map(|ms| now_ms.saturating_sub(ms).max(0))
         };
     }

@@ -86,7 +86,16 @@ impl Usages {
         let is_few = (1..=NAMED_TOPICS_MAX).contains(&topics.len());
         let request = DescribeLogDirsRequest::default()
             .with_topics(is_few.then(|| topics.iter().map(all_partitions).collect()));
-        let requests = cluster.brokers().await?.into_iter().map(|broker| (broker, request.clone())).collect();
+        let running = cluster.brokers().await?;
+        for topic in topics {
+            let offline = topic
+                .partitions
+                .iter()
+                .filter(|it| it.replica_nodes.iter().any(|id| !running.contains(&id.0)));
+            self.incomplete_sizes.extend(offline.map(|it| (name_of(topic), it.partition_index)));
+        }
+
+        let requests = running.into_iter().map(|broker| (broker, request.clone())).collect();
         for (broker, response) in cluster.poll_brokers(requests).await {
             let checked = response.and_then(|response| {
                 check(format_args!("the sizes of broker {broker}"), response.error_code, None)

@@ -11,6 +11,11 @@ export function allows(action) {
   return session.access?.actions.includes(action) ?? false;
 }
 
+/** Says that ACLs may hide something, if any apply to the visitor. @param {string} what */
+export function onlyAllowed(what) {
+  return Boolean(session.access?.has_acls) && h("p", { class: "faint" }, `Only the ${what} that you may describe are listed.`);
+}
+
 /** @param {() => void} reopen Called when the visitor has become somebody else. */
 export function account(reopen) {
   const [notice, who] = [h("div", { role: "alert" }), h("span")];

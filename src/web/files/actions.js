@@ -162,6 +162,8 @@ const MOVES = [
   { name: "Effect", value: ({ before, after }) => (before === null ? null : effect(after - before)) },
 ];
 
+const OUTSIDE = "this offset is outside of a partition, whose nearer end is used instead; a time in milliseconds needs an @ before it";
+
 /** @param {number} records */
 function effect(records) {
   return records === 0 ? "none" : records > 0 ? `skips ${records}` : `reads ${-records} again`;
@@ -180,6 +182,7 @@ export function resetAction(group) {
     ];
     return [
       time_ms !== null && h("p", {}, `The group would read on from the first record of ${timestamp(time_ms)} or later.`),
+      /^\d+$/.test(target.to ?? "") && moves.some(({ after }) => after !== Number(target.to)) && problems([OUTSIDE]),
       table("Preview", MOVES, moves),
       form(guarded(result, commit), h("button", {}, "Commit these offsets")),
     ];

@@ -40,13 +40,38 @@ export function post(action, body) {
   return send("POST", action, body);
 }
 
+/**
+ * Lets a part of a view keep a pace of its own, however often the view is loaded. Its gaps last as long as its figures.
+ * @param {() => Promise<number>} load Returns the milliseconds until it is due again.
+ */
+export function paced(load) {
+  let dueAt = 0;
+  /** @type {string[]} */
+  let own = [];
+  return {
+    expire: () => void (dueAt = 0),
+    /** Returns the milliseconds until the next time. */
+    async load() {
+      const others = [...gaps];
+      if (Date.now() >= dueAt) {
+        gaps.clear();
+        const pause = await load();
+        [own, dueAt] = [[...gaps], Date.now() + pause];
+      }
+      for (const cause of [...others, ...own]) gaps.add(cause);
+      return Math.max(0, dueAt - Date.now());
+    },
+  };
+}
+
 /** @param {Record<string, string>} userAndPassword */
 export async function logIn(userAndPassword) {
   sessionStorage.setItem("session", (await send("POST", "session", userAndPassword)).session);
 }
 
+/** Nobody else has the session, so it ends even if the broker does not hear of that. */
 export async function logOut() {
-  await send("DELETE", "session");
+  await send("DELETE", "session").catch(() => {});
   forget("session");
 }
 

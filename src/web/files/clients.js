@@ -1,8 +1,8 @@
 // The clients of the cluster, or those of one topic.
 
-import { loginHint } from "./account.js";
+import { loginHint, onlyAllowed } from "./account.js";
 import { to } from "./address.js";
-import { get } from "./api.js";
+import { get, paced } from "./api.js";
 import { brokerIds, h, problems, show } from "./dom.js";
 import { bytes, duration, number } from "./format.js";
 import { mainTable, search } from "./table.js";
@@ -52,25 +52,28 @@ export function clients(topic) {
   const [field, content] = [search("Search clients"), h("div")];
   /** @type {Clients | undefined} */
   let list;
-  let dueAt = 0;
+  const pace = paced(async () => {
+    list = await get("clients", { topic });
+    return PAUSE_MS + list.clients.length;
+  });
   return {
     title: "Clients",
     elements: [field, content],
     needsLogin: true,
     async load() {
       field.hidden = Boolean(loginHint(""));
-      if (field.hidden) return Infinity;
-      // As a tab of a topic, it is loaded as often as the topic's figures are.
-      if (Date.now() >= dueAt) {
-        list = await get("clients", { topic });
-        dueAt = Date.now() + PAUSE_MS + list.clients.length;
-      }
-      return dueAt - Date.now();
+      return field.hidden ? Infinity : pace.load();
     },
     draw() {
       if (!list) return show(content, loginHint("the clients"));
       const rates = "Rates are averages over the last 30 to 60 seconds, and count all topics of a client.";
-      show(content, h("div", {}, notes(list)), mainTable("Clients", CLIENTS, list.clients, matches), h("p", { class: "faint" }, rates));
+      show(
+        content,
+        h("div", {}, notes(list)),
+        mainTable("Clients", CLIENTS, list.clients, matches),
+        h("p", { class: "faint" }, rates),
+        onlyAllowed("topics"),
+      );
     },
   };
 }

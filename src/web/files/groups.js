@@ -1,20 +1,20 @@
 // All groups, and one group with its lag since the view was opened.
 
+import { onlyAllowed } from "./account.js";
 import { resetAction } from "./actions.js";
 import { to } from "./address.js";
-import { get } from "./api.js";
+import { get, paced } from "./api.js";
 import { deleteGroupAction } from "./destructive.js";
-import { brokerId, facts, h, problems, show, state, unknown } from "./dom.js";
+import { age, brokerId, facts, h, problems, show, state, unknown } from "./dom.js";
 import { count, duration, number, short } from "./format.js";
 import { pauseFor } from "./overview.js";
 import { SPAN_MS, plot } from "./plot.js";
+import { STILL_AFTER_MS, Standstills } from "./standstills.js";
 import { mainTable, search, table } from "./table.js";
 import { sum } from "./topics.js";
 
 /** @template Row @typedef {import("./table.js").Column<Row>} Column */
 
-/** Consumers commit every 5 seconds by default. */
-const STILL_AFTER_MS = 12_000;
 /** The lag of a partition can cost a fetch. */
 const COST_OF_LAG = 10;
 
@@ -66,60 +66,76 @@ function lagText(lag) {
   return most > lag.lag ? `${number(lag.lag)} to ${number(most)}` : number(lag.lag);
 }
 
-/** The number of partitions that do not move, or have a warning. @param {GroupLag | undefined} lag */
-function marked(lag) {
-  return (lag?.partitions ?? []).filter((it) => it.still_ms || it.warning).length;
-}
-
-/** @param {GroupLag | undefined} lag */
-function marks(lag) {
-  return marked(lag) > 0 ? state(false, `check ${count(marked(lag), "partition")}`) : "-";
-}
-
 /** Of the partition that is farthest behind. @param {GroupLag | undefined} lag */
 function msBehind(lag) {
   const known = (lag?.partitions ?? []).flatMap((partition) => partition.behind_ms ?? []);
   return known.length > 0 ? known.reduce((a, b) => Math.max(a, b)) : null;
 }
 
-/** The time until these lags are loaded again. @param {GroupLag[]} lags */
-export function lagPause(lags) {
-  return pauseFor(COST_OF_LAG * lags.reduce((total, lag) => total + 1 + lag.partitions.length, 0));
+/** @param {GroupLag | undefined} lag */
+function behindText(lag) {
+  const ms = msBehind(lag);
+  return ms === null ? "-" : duration(ms) + (lag?.partitions.some((it) => it.behind_ms === null) ? " or more" : "");
 }
 
-/** The groups that read one topic. @param {GroupLag[]} lags Of all groups, in that topic. */
-export function groupsTable(lags) {
-  /** @type {Column<GroupLag>[]} */
-  const columns = [
-    { name: "Group", value: (it) => it.group, cell: (it) => h("a", { href: to("groups", it.group) }, it.group), wraps: true },
-    { name: "Lag", value: mostBehind, cell: lagText, unit: number },
-    { name: "Progress", value: marked, cell: marks },
-    { name: "Behind", value: msBehind, unit: duration },
-    { name: "State", value: (it) => it.state },
-  ];
-  return table(
-    "Consumer groups",
-    columns,
-    lags.filter((lag) => lag.partitions.length > 0),
-  );
+/** The lags of all groups, which the list of groups and the tab of a topic show. */
+class Lags {
+  /** @type {Map<string, GroupLag>} */
+  byGroup = new Map();
+  #standstills = new Standstills();
+
+  /** Returns the milliseconds until the next time. @param {string} [topic] */
+  async load(topic) {
+    const found = await get("lag", { topic });
+    this.byGroup = new Map(found.map((lag) => [lag.group, lag]));
+    this.#standstills.note(found);
+    return pauseFor(COST_OF_LAG * sum(found, (lag) => 1 + lag.partitions.length));
+  }
+
+  /** @returns {[Column<{ group: string, state: string }>, ...Column<{ group: string, state: string }>[]]} */
+  columns() {
+    const lag = (/** @type {{ group: string }} */ { group }) => this.byGroup.get(group);
+    const marked = (/** @type {{ group: string }} */ row) =>
+      (lag(row)?.partitions ?? []).filter((it) => it.warning || this.#standstills.of(row.group, it)).length;
+    const marks = (/** @type {number} */ partitions) => (partitions > 0 ? state(false, `check ${count(partitions, "partition")}`) : "-");
+    return [
+      { name: "Name", value: (it) => it.group, cell: (it) => h("a", { href: to("groups", it.group) }, it.group), wraps: true },
+      { name: "Lag", value: (it) => mostBehind(lag(it)), cell: (it) => lagText(lag(it)), unit: number },
+      { name: "Progress", value: (it) => -marked(it), cell: (it) => marks(marked(it)) },
+      { name: "Behind", value: (it) => msBehind(lag(it)), cell: (it) => behindText(lag(it)), unit: duration },
+      { name: "State", value: (it) => it.state },
+    ];
+  }
+}
+
+/** The groups that read one topic. @param {string} topic @returns {Tab} */
+export function groupsTab(topic) {
+  const [content, lags] = [h("div"), new Lags()];
+  /** @type {{ at: number, pause: number } | undefined} */
+  let loaded;
+  // The lag of many groups costs more than the figures of the topic, so it is loaded less often.
+  const pace = paced(async () => {
+    const pause = await lags.load(topic);
+    loaded = { at: Date.now(), pause };
+    return pause;
+  });
+  return {
+    elements: [content],
+    load: pace.load,
+    draw() {
+      const readers = [...lags.byGroup.values()].filter((lag) => lag.partitions.length > 0);
+      if (loaded) show(content, table("Consumer groups", lags.columns(), readers), onlyAllowed("groups"), age(loaded.at, loaded.pause));
+    },
+  };
 }
 
 /** @returns {View} */
 export function groups() {
-  const list = h("div");
+  const [list, lags] = [h("div"), new Lags()];
   /** @type {ListedGroup[] | undefined} */
   let all;
-  /** @type {Map<string, GroupLag>} */
-  let lags = new Map();
   /** @type {[Column<ListedGroup>, ...Column<ListedGroup>[]]} */
-  const columns = [
-    { name: "Name", value: (it) => it.group, cell: (it) => h("a", { href: to("groups", it.group) }, it.group), wraps: true },
-    { name: "Lag", value: (it) => mostBehind(lags.get(it.group)), cell: (it) => lagText(lags.get(it.group)), unit: number },
-    { name: "Progress", value: (it) => -marked(lags.get(it.group)), cell: (it) => marks(lags.get(it.group)) },
-    { name: "Behind", value: (it) => msBehind(lags.get(it.group)), unit: duration },
-    { name: "State", value: (it) => it.state },
-    { name: "Type", value: (it) => it.type },
-  ];
+  const columns = [...lags.columns(), { name: "Type", value: (it) => it.type }];
   return {
     title: "Groups",
     elements: [search("Search groups"), list],
@@ -127,47 +143,15 @@ export function groups() {
       // With many groups their lag takes long: the first list comes without it.
       const isFirst = all === undefined;
       all = await get("groups");
-      if (isFirst) return 0;
-      const found = await get("lag");
-      lags = new Map(found.map((lag) => [lag.group, lag]));
-      return lagPause(found);
+      return isFirst ? 0 : lags.load();
     },
-    draw: () => all && show(list, mainTable("Groups", columns, all)),
+    draw: () => all && show(list, mainTable("Groups", columns, all), onlyAllowed("groups")),
   };
 }
 
 /** @param {PartitionLag} partition */
 function nameOf({ topic, partition }) {
   return `${topic}-${partition}`;
-}
-
-/**
- * Notes since when each partition has unread records and the same committed offset. The coordinator knows that from before the view was
- * opened, but not for share groups.
- */
-class Standstills {
-  /** @type {Map<string, { committed: number | null, since: number }>} */
-  #waiting = new Map();
-  #now = 0;
-
-  /** @param {PartitionLag[]} partitions @param {number} now */
-  note(partitions, now) {
-    const entries = partitions
-      .filter(({ lag, has_read_all }) => lag && !has_read_all)
-      .map((partition) => {
-        const before = this.#waiting.get(nameOf(partition));
-        const { committed } = partition;
-        return /** @type {const} */ ([nameOf(partition), before?.committed === committed ? before : { committed, since: now }]);
-      });
-    this.#waiting = new Map(entries);
-    this.#now = now;
-  }
-
-  /** For how many milliseconds; 0 if it moves. @param {PartitionLag} partition */
-  of(partition) {
-    const ms = this.#now - (this.#waiting.get(nameOf(partition))?.since ?? this.#now);
-    return Math.max(ms >= STILL_AFTER_MS ? ms : 0, partition.still_ms ?? 0);
-  }
 }
 
 /** @param {string} name @returns {View} */
@@ -178,10 +162,11 @@ export function group(name) {
   const deletion = deleteGroupAction(name);
   const actions = h("div", { class: "actions" }, reset.element, deletion.element);
   const [inRecords, inTime] = [
-    plot("Lag in records", ["all partitions"], short),
+    plot("Lag in records", ["known lag"], short),
     plot("Lag in time", ["oldest unread record"], duration, 15_000),
   ];
   const standstills = new Standstills();
+  const stillMs = (/** @type {PartitionLag} */ partition) => standstills.of(name, partition);
   /** @type {{ at: number, records: number | null, ms: number | null }[]} */
   let history = [];
   /** @type {Group | undefined} */
@@ -197,12 +182,12 @@ export function group(name) {
       [lag] = await get("lag", { group: name });
       const [now, partitions] = [Date.now(), lag?.partitions ?? []];
       history = [...history.filter(({ at }) => at > now - SPAN_MS), { at: now, records: recordsBehind(lag), ms: msBehind(lag) }];
-      standstills.note(partitions, now);
+      standstills.note(lag ? [lag] : []);
       return pauseFor(COST_OF_LAG * partitions.length);
     },
     draw() {
       if (!described || !lag) return;
-      const still = lag.partitions.filter((partition) => standstills.of(partition)).length;
+      const still = lag.partitions.filter(stillMs).length;
       const { state: State, type: Type, members } = described;
       const Coordinator = brokerId(described.coordinator);
       const stuck = still > 0 ? state(false, number(still)) : 0;
@@ -212,7 +197,7 @@ export function group(name) {
       deletion.draw();
       inRecords.set(history.map(({ at, records }) => [at, records]));
       inTime.set(history.map(({ at, ms }) => [at, ms]));
-      const partitions = mainTable("Partitions", partitionColumns(standstills), lag.partitions);
+      const partitions = mainTable("Partitions", partitionColumns(stillMs), lag.partitions);
       show(
         tables,
         [h("h2", {}, "Partitions"), ...partitions],
@@ -223,10 +208,10 @@ export function group(name) {
   };
 }
 
-/** @param {Standstills} standstills @returns {[Column<PartitionLag>, ...Column<PartitionLag>[]]} */
-function partitionColumns(standstills) {
+/** @param {(partition: PartitionLag) => number} stillMs @returns {[Column<PartitionLag>, ...Column<PartitionLag>[]]} */
+function partitionColumns(stillMs) {
   const progress = (/** @type {PartitionLag} */ partition) => {
-    const ms = standstills.of(partition);
+    const ms = stillMs(partition);
     const open = partition.open_transaction;
     if (partition.error) return state(false, partition.error);
     if (partition.end === null) return state(false, "the partition has no leader, or is deleted");
@@ -239,7 +224,7 @@ function partitionColumns(standstills) {
   return [
     { name: "Partition", value: nameOf, cell: (it) => h("a", { href: to("topics", it.topic, it.partition) }, nameOf(it)), wraps: true },
     { name: "Lag", value: (it) => it.lag ?? it.lag_max, cell: partitionLagText, unit: number },
-    { name: "Progress", value: (it) => -standstills.of(it) - Number(Boolean(it.warning)), cell: progress, wraps: true },
+    { name: "Progress", value: (it) => -stillMs(it) - Number(Boolean(it.warning)), cell: progress, wraps: true },
     { name: "Consumer", value: consumers, wraps: true },
     { name: "Behind", value: (it) => it.behind_ms, unit: duration },
     { name: "Committed", value: (it) => it.committed, unit: String },

@@ -2,7 +2,7 @@
 
 import { address, here } from "./address.js";
 import { get } from "./api.js";
-import { count, timestamp } from "./format.js";
+import { count, number, timestamp } from "./format.js";
 
 /** The most records on a page, and about their most characters. */
 const PAGE = { records: 100, characters: 1_500_000 };
@@ -43,6 +43,10 @@ export class Search {
   skipped;
   /** The number of records that were deleted before a live search had read them. */
   deleted = 0;
+  /** The number of rows that have made room for newer ones. */
+  pushedOut = 0;
+  /** Whether rows are gone because their records are deleted. */
+  hasLostRows = false;
   /** The sum of the topic's end offsets when the search began. @type {number | undefined} */
   sumOfEnds;
   /** The time at which the page begins, as the broker has understood it. @type {number | null} */
@@ -101,6 +105,8 @@ export class Search {
     // Another call was faster.
     if (this.last !== last) return;
     this.isOutdated = last !== undefined && (found.topic_id !== last.topic_id || (this.isComplete && hasPartitionBack(found, last)));
+    // The table could not hold the backlog. A search for a word, or from a position, must miss nothing, so it reads on.
+    this.isOutdated ||= this.isComplete && found.left > LIVE.records && this.showsNewest && !this.hasFilter;
     if (this.isOutdated) return;
 
     this.last = found;
@@ -130,12 +136,27 @@ export class Search {
 
   /** Adds newer records to a live table. @param {Found} found */
   #follow(found) {
-    this.records = [...this.records, ...found.records].slice(-LIVE.records);
+    const all = [...this.records, ...found.records];
+    this.records = all.slice(-LIVE.records);
     while (this.#characters > LIVE.characters) this.records.shift();
+    this.pushedOut += all.length - this.records.length;
     this.newest = found;
     this.deleted += found.deleted;
-    // The table could not hold the backlog. A search for a word, or from a position, must miss nothing, so it reads on.
-    this.isOutdated = found.left > LIVE.records && this.showsNewest && !this.hasFilter;
+    if (found.records.length > 0) this.#fromMs = null;
+  }
+
+  /** Drops the rows whose records the topic no longer has. @param {Partition[]} partitions */
+  dropDeleted(partitions) {
+    const starts = new Map(partitions.map((it) => [it.partition, it.start_offset ?? 0]));
+    const kept = this.records.filter((it) => it.offset >= (starts.get(it.partition) ?? 0));
+    this.hasLostRows ||= kept.length < this.records.length;
+    this.records = kept;
+  }
+
+  /** Whether the page lacks the records of partitions that have a leader again. @param {Partition[]} partitions */
+  lacksWorking(partitions) {
+    const missing = this.isComplete && this.last ? missingPartitions(this.last) : [];
+    return partitions.some((it) => it.end_offset !== null && missing.includes(it.partition));
   }
 
   get #characters() {
@@ -180,7 +201,8 @@ export class Search {
     const order = this.showsNewestFirst ? ", the newest first" : "";
     const reading = this.hasMore && !isPaused ? ` Reading on, ${count(this.last?.left ?? 0, "record")} left …` : "";
     const live = !this.live || !this.isComplete ? "" : isPaused ? " Live is paused while a row is expanded." : " Live.";
-    return `${count(this.records.length, "record")}${among}${from}${order}.${live}${reading}`;
+    const ofAll = this.pushedOut > 0 ? `The newest ${number(this.records.length)} of ` : "";
+    return `${ofAll}${count(this.records.length + this.pushedOut, "record")}${among}${from}${order}.${live}${reading}`;
   }
 }
 
@@ -198,7 +220,11 @@ function offsetsBetween(earlier, later) {
 
 /** Whether a partition is read for the first time, so that its old records would pass for new ones. @param {Found} now @param {Found} before */
 function hasPartitionBack(now, before) {
-  const missing = (/** @type {Found} */ found) => [...found.leaderless, ...found.failed.map(([index]) => index)];
   const known = offsetsOf(before.next);
-  return missing(before).some((index) => !known.has(index) && !missing(now).includes(index));
+  return missingPartitions(before).some((index) => !known.has(index) && !missingPartitions(now).includes(index));
+}
+
+/** @param {Found} found */
+function missingPartitions({ leaderless, failed }) {
+  return [...leaderless, ...failed.map(([index]) => index)];
 }

@@ -23,7 +23,7 @@ export function record(topic, partition, offset) {
     elements: [h("p", { class: "links" }, h("a", { href: to("topics", topic) }, `Topic ${topic}`), around), content],
     needsLogin: true,
     async load() {
-      if (!/^\d+$/.test(offset)) throw new Error(`"${offset}" is not an offset`);
+      if (!/^\d+\/\d+$/.test(`${partition}/${offset}`)) throw new Error("the address of a record ends with its partition and its offset");
       if (loginHint("")) return Infinity;
       found = await get("records", { topic, partition, from: offset, limit: 1 });
       return PAUSE_MS;

@@ -18,6 +18,8 @@ const FIRST_PAGE = { next: null, previous: null, expanded: null };
 export function records(summary, reload) {
   const topic = summary.name;
   let search = new Search(topic);
+  /** The id of the topic, and its partitions that could not be read, at the last load. @type {{ id: string, failing: string } | undefined} */
+  let seen;
   const showNew = h("button", { type: "button", class: "small", hidden: true }, "Show new records");
   const common = { key: "text", value: "text" };
   const withSchema = new Set();
@@ -34,6 +36,17 @@ export function records(summary, reload) {
   function restart() {
     location.replace(here(FIRST_PAGE));
     begin();
+  }
+
+  /** Brings the page in line with the topic's latest description. @param {Topic} described */
+  function compareWith({ id, partitions }) {
+    const failing = partitions.flatMap((it) => (it.end_offset === null ? [it.partition] : [])).join();
+    const isRecreated = seen !== undefined && id !== seen.id;
+    const hasPartitionBack = failing !== seen?.failing && search.lacksWorking(partitions);
+    seen = { id, failing };
+    if (isRecreated) location.replace(here(FIRST_PAGE));
+    if (isRecreated || hasPartitionBack) search = new Search(topic);
+    search.dropDeleted(partitions);
   }
 
   function begin() {
@@ -70,9 +83,11 @@ export function records(summary, reload) {
       choices.hidden = Boolean(loginHint(""));
       if (choices.hidden) return Infinity;
 
+      // A live search notices a new topic before the description does.
+      if (summary.topic && !search.live) compareWith(summary.topic);
       search.sumOfEnds ??= summary.sumOfEnds;
+      if (search.isComplete) await search.updateTransactions();
       if (isPaused()) return LIVE_PAUSE_MS;
-      if (search.isComplete && search.live) await search.updateTransactions();
       if (!search.isComplete || search.live) await search.advance();
       if (search.isOutdated) {
         search = search.successor();
@@ -125,8 +140,10 @@ export function missingRecords(topic, { leaderless, failed, too_large }) {
 }
 
 /** @param {Search} search */
-function pageLinks({ isComplete, live, oldest, newest }) {
-  if (!isComplete || live || !oldest || !newest) return [];
+function pageLinks({ isComplete, live, oldest, newest, pushedOut }) {
+  if (!isComplete || !oldest || !newest) return [];
+  if (live)
+    return [pushedOut > 0 && h("a", { href: here({ ...FIRST_PAGE, live: null, next: oldest.previous }) }, "Read them from the first")];
   return [
     !oldest.at_start && h("a", { href: here({ ...FIRST_PAGE, previous: oldest.previous }) }, "Older"),
     !newest.at_end && h("a", { href: here({ ...FIRST_PAGE, next: newest.next }) }, "Newer"),
@@ -139,7 +156,7 @@ function heading(search, isPaused) {
   if (!last) return [];
   const missing = [
     ...missingRecords(search.query.topic, { ...last, too_large: search.tooLarge }),
-    ...(last.hint ? [last.hint] : []),
+    ...hints(search),
     ...(search.deleted > 0 ? [`Live has missed ${count(search.deleted, "record")}, which the topic no longer has`] : []),
     ...(search.undecoded ? [`records that are not decoded were searched as bytes: ${search.undecoded}`] : []),
   ];
@@ -147,6 +164,18 @@ function heading(search, isPaused) {
     !search.isComplete && h("progress", { value: search.searched, max: search.searched + last.left, "aria-label": "searched" });
   const status = h("span", { class: "faint", role: !search.live && "status" }, search.status(isPaused));
   return [h("p", { class: "links" }, status, progress, pageLinks(search)), h("div", {}, problems(missing), skipped && skipNote(skipped))];
+}
+
+/** Why the page has fewer records than the user may expect. @param {Search} search */
+function hints({ last, records, isComplete, query, edges, hasFilter, hasLostRows, newest }) {
+  const isEmpty = isComplete && records.length === 0;
+  const isDeleted = hasLostRows || (isEmpty && !hasFilter && edges.previous && newest?.at_end === false);
+  const lines = [
+    last?.hint,
+    isDeleted && "records of this page are deleted from the topic",
+    isEmpty && query.name && "no record matches; a field of JSON is written like `customer.id` or `items[0].sku`",
+  ];
+  return lines.flatMap((line) => line || []);
 }
 
 /** @param {import("./record-search.js").Skipped} skipped */

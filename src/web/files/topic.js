@@ -2,12 +2,12 @@
 
 import { allows, session } from "./account.js";
 import { address, query, to } from "./address.js";
-import { gaps, get } from "./api.js";
+import { get, paced } from "./api.js";
 import { clients } from "./clients.js";
 import { alterAction, deleteTopicAction, emptyAction } from "./destructive.js";
-import { age, facts, h, problems, show } from "./dom.js";
+import { facts, h, problems, show } from "./dom.js";
 import { count, number } from "./format.js";
-import { groupsTable, lagPause } from "./groups.js";
+import { groupsTab } from "./groups.js";
 import { limitsOf } from "./limits.js";
 import { pauseFor } from "./overview.js";
 import { offsetsIn, partitionsTable } from "./partitions.js";
@@ -26,9 +26,7 @@ class Summary {
   /** @type {number | undefined} */
   recordsPerSecond;
   #loadedAt = 0;
-  #dueAt = 0;
-  /** @type {string[]} */
-  #gaps = [];
+  pace = paced(() => this.#load());
 
   /** @param {string} name @param {boolean} wantsRates Whether the brokers count the records of each partition, which takes a second. */
   constructor(name, wantsRates) {
@@ -36,22 +34,12 @@ class Summary {
     this.wantsRates = wantsRates;
   }
 
-  expire() {
-    this.#dueAt = 0;
-  }
-
-  /** Asks the broker if that is due. Returns the milliseconds until the next time. */
-  async load() {
-    if (Date.now() >= this.#dueAt) {
-      const isFirst = this.topic === undefined;
-      const [topic] = await get("topic", { topic: this.name, rate: this.wantsRates && !isFirst });
-      this.#note(topic);
-      this.#gaps = [...gaps];
-      this.#dueAt = this.wantsRates && isFirst ? 0 : Date.now() + pauseFor(topic.partitions.length);
-    }
-
-    for (const cause of this.#gaps) gaps.add(cause);
-    return Math.max(0, this.#dueAt - Date.now());
+  /** Returns the milliseconds until the next time. */
+  async #load() {
+    const isFirst = this.topic === undefined;
+    const [topic] = await get("topic", { topic: this.name, rate: this.wantsRates && !isFirst });
+    this.#note(topic);
+    return this.wantsRates && isFirst ? 0 : pauseFor(topic.partitions.length);
   }
 
   /** @param {Topic} topic */
@@ -127,7 +115,7 @@ function mirrorProblems(name, { stopped, lost }) {
 export function topic(name, chosen, reload) {
   const summary = new Summary(name, chosen === "partitions");
   const refresh = () => {
-    summary.expire();
+    summary.pace.expire();
     reload();
   };
   const tab = tabOf(chosen, summary, refresh);
@@ -151,7 +139,7 @@ export function topic(name, chosen, reload) {
       }
 
       for (const action of actions) action.draw();
-      const pause = await summary.load();
+      const pause = await summary.pace.load();
       // The summary says whether the topic is a mirror, which has fewer actions.
       for (const action of actions) action.draw();
       // The figures also appear if the ACLs refuse the tab.
@@ -188,27 +176,6 @@ function partitionsTab(summary) {
     elements: [content],
     load: async () => Infinity,
     draw: () => summary.topic && show(content, partitionsTable(summary.name, summary.topic.partitions)),
-  };
-}
-
-/** @param {string} name @returns {Tab} */
-function groupsTab(name) {
-  const content = h("div");
-  /** @type {GroupLag[] | undefined} */
-  let groups;
-  let [loadedAt, dueAt] = [0, 0];
-  return {
-    elements: [content],
-    async load() {
-      // The lag of many groups costs more than the figures of the topic, so it is loaded less often.
-      if (Date.now() >= dueAt) {
-        groups = await get("lag", { topic: name });
-        loadedAt = Date.now();
-        dueAt = loadedAt + lagPause(groups);
-      }
-      return dueAt - Date.now();
-    },
-    draw: () => groups && show(content, groupsTable(groups), age(loadedAt, dueAt - loadedAt)),
   };
 }
 

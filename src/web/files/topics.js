@@ -1,5 +1,6 @@
 // The list of all topics.
 
+import { onlyAllowed } from "./account.js";
 import { createAction } from "./actions.js";
 import { to } from "./address.js";
 import { get } from "./api.js";
@@ -45,7 +46,8 @@ export function topics() {
       all = await get("topics", { rate });
       return rate ? pauseFor(sum(all, (it) => it.partitions)) : 0;
     },
-    draw: () => all && show(list, mainTable("Topics", all.some((it) => it.mirror) ? [...TOPICS, MIRROR_OF] : TOPICS, all)),
+    draw: () =>
+      all && show(list, mainTable("Topics", all.some((it) => it.mirror) ? [...TOPICS, MIRROR_OF] : TOPICS, all), onlyAllowed("topics")),
   };
 }
 

@@ -283,6 +283,7 @@ type Access = RecordAccess & {
   offers_login: boolean;
   actions: (keyof Actions)[];
   overview: boolean;
+  has_acls: boolean;
 };
 
 type RecordAccess = { records: "open" } | { records: "login"; user: string | null } | { records: "unavailable"; reason: string };

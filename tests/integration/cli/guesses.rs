@@ -82,6 +82,7 @@ fn compacted_topic_is_emptied_without_a_change_of_its_settings() {
 
     assert_eq!(broker.run(&["topic", "consume", "state", "--from", "start", "-e"]).ok(), "new\n");
     assert_eq!(broker.run(&["config", "describe", "--topic", "state"]).ok(), settings);
+    assert!(broker.run(&["history", "--topic", "state"]).ok().contains("emptied topic state: 1 partition"));
 }
 
 #[test]

@@ -98,7 +98,9 @@ test("an action that times out says that it may have happened, and the view is l
   process.kill(cluster.pidOf(3), "SIGSTOP");
   t.after(() => process.kill(cluster.pidOf(3), "SIGCONT"));
   await confirm(page, "Empty the topic", "doubtful");
-  await sees(page, /may or may not be deleted.*the action may have happened.*\n0 records/s);
+  await sees(page, /may or may not be deleted.*the action may have happened.*\n0 records.*are missing/s);
+  process.kill(cluster.pidOf(3), "SIGCONT");
+  await eventually(async () => assert.doesNotMatch(await page.locator("main").innerText(), /are missing/));
   await page.close();
 });
 

@@ -52,6 +52,25 @@ test("a partition that is stuck is marked as soon as the page opens, although it
   await page.close();
 });
 
+test("a record with an old event time that has just arrived gets no mark", async () => {
+  await broker.run("topic create events -p 1");
+  await broker.run("group seek idle --topic events --to-latest --yes");
+  const page = await open(`${broker.url}/#/groups/idle`);
+  await sees(page, "at the end");
+  // The broker counts from the commit, because the record seems to have waited for days.
+  await page.route("**/api/lag*", async (route) => {
+    /** @type {GroupLag[]} */
+    const lags = await (await route.fetch()).json();
+    for (const partition of lags.flatMap((it) => it.partitions)) partition.still_ms = 60_000;
+    await route.fulfill({ json: lags });
+  });
+  await broker.produce("events", [{ value: "v", timestamp: Date.now() - 4 * 86_400_000 }]);
+  await sees(page, /events-0\s+1\s/);
+  assert.doesNotMatch(await page.locator("main").innerText(), /has not moved for 1 min/);
+  await page.unrouteAll({ behavior: "wait" });
+  await page.close();
+});
+
 test("a group that has read everything but a marker is at the end", async (t) => {
   const producer = kafka.producer({ transactionalId: "ledger", retry: { retries: 20 } });
   await producer.connect();

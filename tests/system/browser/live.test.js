@@ -57,11 +57,11 @@ test("the table reads on while it has room, and otherwise counts the skipped rec
   assert.doesNotMatch(await page.locator("main").innerText(), /skipped/);
 
   await offline(page, () => write("busy", numbers(450, 5_000)));
-  await sees(page, "Live has skipped 4,800 records");
+  await sees(page, "Live has skipped 4,900 records");
   assert.deepEqual(await shown(page), numbers(5_350, 100).toReversed());
   await isReadable(page);
   await page.getByRole("link", { name: "first skipped record" }).click();
-  await eventually(async () => assert.deepEqual(await shown(page), numbers(550, 100).toReversed()));
+  await eventually(async () => assert.deepEqual(await shown(page), numbers(450, 100).toReversed()));
   await page.close();
 });
 
@@ -78,7 +78,9 @@ test("from a position the records come in their order", async () => {
   await write("ordered", numbers(0, 1_500));
   const page = await open(`${broker.url}/#/topics/ordered/records?from=start&live=on`);
   await eventually(async () => assert.deepEqual(await shown(page), numbers(1_000, 500).toReversed()));
-  assert.doesNotMatch(await page.locator("main").innerText(), /skipped/);
+  await sees(page, "The newest 500 of 1,500 records");
+  await page.getByRole("link", { name: "Read them from the first" }).first().click();
+  await eventually(async () => assert.deepEqual(await shown(page), numbers(0, 100)));
   await page.close();
 });
 

@@ -318,6 +318,27 @@ test("a button offers the records that have arrived since the table was loaded",
   await page.close();
 });
 
+test("a page does not keep the records of a topic that is trimmed, or created again", async () => {
+  await broker.run("topic create replaced -p 1");
+  await broker.produce(
+    "replaced",
+    series(0, 5, 1).map((n) => ({ value: `number ${n}` })),
+  );
+  const page = await open(`${broker.url}/#/topics/replaced`);
+  await shows(page, series(4, 5, -1));
+  await broker.run("topic trim replaced --before 3 --yes");
+  await shows(page, [4, 3]);
+  await sees(page, "records of this page are deleted");
+
+  await page.route("**/api/**", (route) => route.abort());
+  await broker.run("topic delete replaced --yes");
+  await broker.run("topic create replaced -p 1");
+  await broker.produce("replaced", [{ value: "number 7" }]);
+  await page.unrouteAll();
+  await shows(page, [7]);
+  await page.close();
+});
+
 test("a narrow window shows the values beside long keys", async () => {
   await broker.run("topic create keyed");
   await broker.produce("keyed", [{ key: "0b0e3a52-5f0c-4c56-9d0a-0c1f6f1f3a77", value: "an order" }]);

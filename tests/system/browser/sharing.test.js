@@ -73,7 +73,7 @@ test("a topic shows its limits, and only the actions that the user may take", as
   assert.doesNotMatch(await page.locator("main").innerText(), /Change|\bsal\b/);
   await isReadable(page);
   await page.getByRole("link", { name: "Topics" }).click();
-  await sees(page, "shop.orders");
+  await sees(page, /shop.orders.*Only the topics that you may describe are listed/s);
   assert.doesNotMatch(await page.locator("main").innerText(), /Create a topic/);
   await page.close();
 });
@@ -83,6 +83,23 @@ test("the lag of a group says that it lacks the topics that the user may not see
   const page = await openAs(`${cluster.url}/#/groups/shop`, "ann");
   await sees(page, /Lag\s+3 or more.*also reads topics that you may not see/s);
   assert.doesNotMatch(await page.locator("main").innerText(), /salaries/);
+  await page.close();
+});
+
+test("records leave the screen with the permission, and with a logout that does not reach the broker", async () => {
+  await cluster.addUser("guest", "--topic salaries --operation read");
+  const page = await openAs(`${cluster.url}/#/topics/salaries`, "guest");
+  await sees(page, "3 records");
+  await cluster.run("acl delete --user guest --topic salaries --yes");
+  await eventually(async () => assert.equal(await page.locator("table").count(), 0));
+
+  await cluster.run("acl add --user guest --topic salaries --operation read");
+  await sees(page, "3 records");
+  await page.route("**/api/**", (route) => route.abort());
+  await page.getByRole("button", { name: "Log out" }).click();
+  await eventually(async () => assert.equal(await page.locator("table").count(), 0));
+  await page.unrouteAll();
+  await sees(page, "Log in as a user");
   await page.close();
 });
 

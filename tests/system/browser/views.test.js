@@ -26,7 +26,7 @@ test("a group shows its lag, the partition that does not move, and who holds it"
   await eventually(async () => assert.deepEqual(await column(page, "Partitions", 2), ["0", "10", "0"]));
   await page.clock.fastForward(15_000);
   await sees(page, /orders-1\s+10\s+! has not moved for \d+ s\s+<img src=x onerror=alert\(1\)> on 127.0.0.1/);
-  await sees(page, /Partitions that do not move\s+! 1\b.*all partitions 10.*orders: 0, 1, 2/s);
+  await sees(page, /Partitions that do not move\s+! 1\b.*known lag 10.*orders: 0, 1, 2/s);
   await page.setViewportSize({ width: 375, height: 700 });
   const lag = await page.locator('table[aria-label="Partitions"] td:nth-child(2)').first().boundingBox();
   assert.ok(lag && lag.x + lag.width <= 375, "the lag is on the screen of a phone");
