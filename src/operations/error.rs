@@ -97,7 +97,8 @@ impl Error {
         self.code == Some(code)
     }
 
-    /// Whether the request that has failed with this error may have had its effect anyway, or may still have it.
+    /// Whether the request that has failed with this error may have had its effect anyway, or may still have
+    /// it.
     pub fn may_have_had_effect(&self) -> bool {
         let codes = [
             ErrorCode::RequestTimedOut,

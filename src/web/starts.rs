@@ -1,4 +1,5 @@
-//! Finds where a search for records begins in each partition. A partition that fails does not stop the others.
+//! Finds where a search for records begins in each partition. A partition that fails does not stop the
+//! others.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

@@ -117,8 +117,8 @@ pub const OFFSET_AGES: Report<BTreeMap<String, BTreeMap<i32, Millis>>> = Report:
 pub const UNREADABLE_TAG: i32 = 10_000;
 /// Brokers that do not know [`UNREADABLE_TAG`] refuse this offset.
 pub const UNREADABLE_OFFSET: i64 = -2;
-/// A tagged field of a partition in DeleteRecords, without a value: the user wants to empty the partition, even
-/// if its topic is only compacted. Kafka refuses such a topic.
+/// A tagged field of a partition in DeleteRecords, without a value: the user wants to empty the partition,
+/// even if its topic is only compacted. Kafka refuses such a topic.
 pub const EMPTYING_TAG: i32 = 10_001;
 
 #[derive(Debug, Clone, Serialize, Deserialize)]

@@ -1,8 +1,8 @@
 //! Finds the first record from an offset on, by reading batches. ListOffsets cannot do that, because it takes
 //! the markers of transactions for records.
 //!
-//! A marker has the time of the broker's clock. So in a topic whose records have earlier event times, a broker
-//! answers every later time with the offset of the first marker.
+//! A marker has the time of the broker's clock. So in a topic whose records have earlier event times, a
+//! broker answers every later time with the offset of the first marker.
 
 use std::collections::BTreeMap;
 use std::ops::Range;

@@ -141,8 +141,8 @@ impl Cluster {
         self.permissions.as_ref().is_none_or(|allows| allows(kind, name))
     }
 
-    /// Lets the broker of this process ask in its own name from now on, so that the responses are complete. The
-    /// caller must leave out what the user may not see.
+    /// Lets the broker of this process ask in its own name from now on, so that the responses are complete.
+    /// The caller must leave out what the user may not see.
     pub(crate) async fn ask_as_broker(&mut self) -> Outcome {
         if let Some(broker) = &self.own {
             self.first = broker.connect(self.timeout).await?;

@@ -28,7 +28,8 @@ pub struct PartitionLag {
     /// The further members of a share group that hold the partition.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub other_consumers: Vec<Consumer>,
-    /// The number of offsets in the partition, if the group has committed none. It may have read none of them.
+    /// The number of offsets in the partition, if the group has committed none. It may have read none of
+    /// them.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub lag_max: Option<i64>,
     /// For how long the committed offset has stood still.

@@ -43,8 +43,8 @@ impl<'a> Json<'a> {
     }
 }
 
-/// Whether two texts are the same number, such as `1.50` and `15e-1`. A float has too few digits to decide that
-/// alone.
+/// Whether two texts are the same number, such as `1.50` and `15e-1`. A float has too few digits to decide
+/// that alone.
 pub fn is_same_number(a: &str, b: &str) -> bool {
     let value = |text: &str| text.parse::<serde_json::Number>().ok()?.as_f64();
     let digits = |text: &str| {
