@@ -113,6 +113,8 @@ mod write_txn_markers;
 pub use dispatch::endpoint::{Api, ApiEntry, RawApi, RequestContext, endpoint};
 pub use dispatch::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
 pub use dispatch::service::BrokerService;
+use std::sync::LazyLock;
+
 use kafka_protocol::messages::*;
 use ketcd_broker::errors;
 use ketcd_protocol::messages::api_versions::ApiVersions;
@@ -215,6 +217,11 @@ pub static REGISTRY: &[ApiEntry] = &[
 ];
 
 /// The registry line of an API key.
+#[inline]
 pub fn find(key: i16) -> Option<&'static ApiEntry> {
-    REGISTRY.binary_search_by_key(&key, |endpoint| endpoint.key).ok().and_then(|place| REGISTRY.get(place))
+    static BY_KEY: LazyLock<Vec<Option<&ApiEntry>>> = LazyLock::new(|| {
+        let last = REGISTRY.iter().map(|endpoint| endpoint.key).max().unwrap_or(0);
+        (0..=last).map(|key| REGISTRY.iter().find(|endpoint| endpoint.key == key)).collect()
+    });
+    *BY_KEY.get(usize::try_from(key).ok()?)?
 }

@@ -78,6 +78,7 @@ impl ConnectionClient {
     }
 
     /// Counts a request, unless the client has yet to log in.
+    #[inline]
     pub fn count_request(
         &self,
         clients: &Arc<Clients>,
@@ -133,6 +134,7 @@ impl ConnectionClient {
     }
 
     /// Notes a topic that the client is allowed to write to or to read, and does so.
+    #[inline]
     pub fn note_topic(&self, topic: TopicId, how: TopicUse) {
         if let Some(connected) = &mut self.0.lock().connected
             && connected.last_topic.replace((topic, how)) != Some((topic, how))

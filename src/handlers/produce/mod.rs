@@ -179,7 +179,10 @@ impl Appender<'_> {
         }
         let refused_batches = &self.context.connection.refused_batches;
 
-        let mut partitions = SmallVec::with_capacity(produced.partitions.len());
+        let mut partitions = SmallVec::new();
+        if produced.partitions.len() > 1 {
+            partitions.reserve(produced.partitions.len());
+        }
         for partition in produced.partitions {
             let index = partition.index;
             let destination = Destination { name: &produced.name, id: produced.id, index };

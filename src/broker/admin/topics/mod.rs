@@ -420,8 +420,10 @@ fn check_count(partitions: i32) -> Result<(), ApiError> {
 /// The topics in which the coordinators store their state.
 pub const INTERNAL_TOPICS: [&str; 3] = [OFFSETS_TOPIC, transaction::STATE_TOPIC, share::STATE_TOPIC];
 
+/// Whether it is one of [`INTERNAL_TOPICS`]. Each Produce request asks, so the prefix comes first.
+#[inline]
 pub fn is_internal(name: &str) -> bool {
-    INTERNAL_TOPICS.contains(&name)
+    name.starts_with("__") && INTERNAL_TOPICS.contains(&name)
 }
 
 fn added_replicas(
