@@ -110,11 +110,11 @@ mod unregister_broker;
 mod update_features;
 mod write_txn_markers;
 
+use std::sync::LazyLock;
+
 pub use dispatch::endpoint::{Api, ApiEntry, RawApi, RequestContext, endpoint};
 pub use dispatch::reply::{CloseReason, Concurrency, Connection, Reply, Response, Service};
 pub use dispatch::service::BrokerService;
-use std::sync::LazyLock;
-
 use kafka_protocol::messages::*;
 use ketcd_broker::errors;
 use ketcd_protocol::messages::api_versions::ApiVersions;

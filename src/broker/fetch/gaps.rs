@@ -18,8 +18,8 @@ use super::read::read_with_aborted;
 /// Works like [`read_with_aborted`], but returns a gap only if nothing readable follows it. The consumer then
 /// needs that batch to reach the end.
 ///
-/// It also reads on if it has found only the empty batches that compaction keeps for producers. A mirror may
-/// have such a batch alone in a segment, and kafka-go repeats a fetch that returns no record.
+/// It also reads on if it has found only the empty batches that compaction keeps for producers, because
+/// kafka-go repeats a fetch that returns no record. Every compacted topic needs that.
 pub(super) async fn read_across_gaps(
     partition: &Arc<Partition>,
     mut from: Offset,
@@ -48,7 +48,7 @@ pub(super) async fn read_across_gaps(
 }
 
 /// Returns the offset after the batches of `read`, if it has some and all of them are empty.
-fn end_without_records(read: &Read) -> Option<Offset> {
+pub(super) fn end_without_records(read: &Read) -> Option<Offset> {
     let mut end = None;
     for found in read.chunks.iter().flat_map(split) {
         let (header, _) = found.ok()?;

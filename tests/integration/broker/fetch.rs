@@ -3,13 +3,18 @@
 use std::time::{Duration, Instant};
 
 use bytes::Bytes;
-use harness::client::{batch, fetch, fetch_partition, fetch_request, named, produce_values, values_of};
+use harness::client::{
+    batch, connect, fetch, fetch_partition, fetch_request, named, produce, produce_values, values_of,
+};
+use harness::eventually;
 use ketcd::client::messages::fetch_request::{FetchTopic, ReplicaState};
 use ketcd::client::messages::fetch_response::PartitionData;
 use ketcd::client::messages::{DeleteTopicsRequest, FetchRequest, FetchResponse};
+use ketcd::protocol::records::batch::split;
+use ketcd::protocol::records::{BatchBuilder, NewRecord};
 use uuid::Uuid;
 
-use crate::broker::fixture::{LONG_MS, peer, shared, topic, topic_with};
+use crate::broker::fixture::{LONG_MS, OwnBroker, peer, shared, topic, topic_with};
 use crate::broker::waiting_fetch::WaitingFetch;
 
 const OFFSET_OUT_OF_RANGE: i16 = 1;
@@ -372,4 +377,38 @@ async fn response_that_a_size_limit_cuts_does_not_wait_for_more_bytes() {
     let request = fetch_request(&topic.name, vec![partition]).with_min_bytes(limit).with_max_wait_ms(LONG_MS);
     let response = peer.call_at(&request, 12).await.unwrap();
     assert_eq!(values_of(only(&response).records.as_ref()).len(), 2);
+}
+
+/// The limit of one byte ends a read after one batch, as a segment does that is not in memory.
+#[tokio::test(flavor = "multi_thread", worker_threads = 2)]
+async fn compacted_topic_returns_a_record_although_a_read_ends_after_the_empty_batch_of_a_producer() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &["log.cleaner.backoff.ms=10"]).await;
+    let mut peer = connect(&broker.address).await;
+    let eager = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
+    let topic = topic_with(&mut peer, "compacted", 1, &eager).await;
+
+    let now = ketcd::base::types::Clock::system().now_ms();
+    for (producer, key) in [(1, b"a"), (2, b"a"), (3, b"b")] {
+        let mut batch = BatchBuilder::new().producer(producer, 0, 0);
+        batch
+            .push(NewRecord {
+                timestamp: now + producer * 10,
+                key: Some(key),
+                value: Some(b"v"),
+                headers: &[],
+            })
+            .unwrap();
+        assert_eq!(produce(&mut peer, &topic.name, 0, batch.build()).await.error_code, 0);
+    }
+
+    let mut first_batch = async |bytes_max| {
+        let request =
+            fetch_request(&topic.name, vec![fetch_partition(0, 0).with_partition_max_bytes(bytes_max)]);
+        let records = only(&peer.call_at(&request, 12).await.unwrap()).records.clone().unwrap();
+        split(&records).next().unwrap().unwrap().0
+    };
+    eventually("the first batch is empty", async || first_batch(i32::MAX).await.record_count == 0).await;
+    assert_eq!(first_batch(1).await.base_offset, 1);
+    broker.stop().await;
 }
