@@ -4,7 +4,7 @@ use std::time::{Duration, Instant};
 
 use bytes::Bytes;
 use harness::client::{
-    batch, connect, fetch, fetch_partition, fetch_request, named, produce, produce_values, values_of,
+    batch, connect, fetch, fetch_partition, fetch_request, named, now_ms, produce, produce_values, values_of,
 };
 use harness::eventually;
 use ketcd::client::messages::fetch_request::{FetchTopic, ReplicaState};
@@ -388,7 +388,7 @@ async fn compacted_topic_returns_a_record_although_a_read_ends_after_the_empty_b
     let eager = [("cleanup.policy", "compact"), ("segment.ms", "1"), ("min.cleanable.dirty.ratio", "0")];
     let topic = topic_with(&mut peer, "compacted", 1, &eager).await;
 
-    let now = ketcd::base::types::Clock::system().now_ms();
+    let now = now_ms();
     for (producer, key) in [(1, b"a"), (2, b"a"), (3, b"b")] {
         let mut batch = BatchBuilder::new().producer(producer, 0, 0);
         batch
