@@ -44,7 +44,7 @@ impl Traffic {
 impl Reports {
     pub fn status(&self) -> Status {
         let traffic = self.traffic.0.lock().iter().copied().collect();
-        let topics = Some(self.cx.image().topics.len());
+        let topics = self.cx.broker_config().access.is_some().then(|| self.cx.image().topic_names.len());
         Status { version: env!("CARGO_PKG_VERSION").to_owned(), traffic, topics }
     }
 

@@ -126,7 +126,7 @@ pub struct Status {
     pub version: String,
     /// The oldest first.
     pub traffic: Vec<Sample>,
-    /// The number of topics in the cluster, whatever the asker may describe.
+    /// The number of topics in the cluster, if ACLs may hide some of them from the asker.
     pub topics: Option<usize>,
 }
 

@@ -49,7 +49,7 @@ test("the records of a topic, with one row expanded", async () => {
 });
 
 test("the overview of a cluster in which a broker was killed", async () => {
-  const page = await view("", 690);
+  const page = await view("", 730);
   for (let round = 0; round < ROUNDS_OF_TRAFFIC; round++, await sleep(500)) {
     await cluster.produce("orders", orders(Math.round(900 + 500 * Math.sin(round / 9))));
     await cluster.run("topic consume orders --from -200 -e");
