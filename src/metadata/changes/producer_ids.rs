@@ -23,9 +23,11 @@ use crate::txn::GuardedTxn;
 
 /// Ids in one block.
 const BLOCK: i64 = 1_000;
-/// The range of a new base. Kafka's ids stay below it, and programs that read JSON numbers as floating point
-/// are exact up to twice its end.
-const BASES: Range<i64> = 1 << 48..1 << 52;
+/// The range of a new base. Kafka's ids stay below it.
+const BASES: Range<i64> = 1 << 48..1 << 51;
+/// The same in a restored etcd, which may have forgotten any of [`BASES`]. Programs that read JSON numbers as
+/// floating point are exact up to twice its end.
+const BASES_AFTER_RESTORE: Range<i64> = 1 << 51..1 << 52;
 
 /// Another broker's jump may lie this much ahead of this broker's, because its clock differs.
 const CLOCKS_DIFFER_MS: Millis = 3_600_000;
@@ -84,10 +86,12 @@ impl ProducerIds {
         }
 
         let restore = context.cell.image().position().restore();
+        let is_after_restore = context.session.is_after_restore();
+        let bases = if is_after_restore { BASES_AFTER_RESTORE } else { BASES };
         let bounds = Bounds {
             seen_end: self.state_file.state().producer_ids_end,
-            new_base: BASES.start + random::below((BASES.end - BASES.start).unsigned_abs()).cast_signed(),
-            is_after_restore: context.session.is_after_restore(),
+            new_base: bases.start + random::below((bases.end - bases.start).unsigned_abs()).cast_signed(),
+            is_after_restore,
             now_ms: context.clock.now_ms(),
         };
         let ids = take_block(context, bounds).await?;
