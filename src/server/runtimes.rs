@@ -29,6 +29,10 @@ const BLOCKED_AFTER: Duration = Duration::from_millis(500);
 /// its own thread.
 const TICK: Duration = Duration::from_millis(50);
 
+/// How often a data thread returns unused memory to the system. The allocator keeps memory that was in use
+/// during the last four seconds.
+const RETURN_MEMORY_EVERY: Duration = Duration::from_secs(5);
+
 #[derive(Debug)]
 pub(super) struct DataRuntime {
     pub(super) handle: Handle,
@@ -183,6 +187,7 @@ impl DataRuntime {
         let handle = runtime.handle().clone();
         let traffic = Arc::new(Notify::new());
         task::spawn_on(&handle, report_times(Arc::clone(&traffic), load));
+        task::spawn_on(&handle, return_memory());
 
         let thread = std::thread::Builder::new()
             .name(name.clone())
@@ -226,6 +231,15 @@ async fn report_times(traffic: Arc<Notify>, load: Arc<SharedLoad>) {
         let waiting = total.waiting.saturating_sub(reported.waiting);
         load.add(ThreadTimes { running, waiting });
         reported = total;
+    }
+}
+
+/// Runs on each data thread. By itself, the allocator returns memory only while a thread allocates a lot, so
+/// a quiet broker would keep all that its busiest moment has needed.
+async fn return_memory() {
+    loop {
+        tokio::time::sleep(RETURN_MEMORY_EVERY).await;
+        mimalloc::collect(false);
     }
 }
 

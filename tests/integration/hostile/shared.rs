@@ -1,15 +1,12 @@
 //! Broker processes with limited memory.
 
-use std::io::{Read, Write};
-use std::net::TcpStream;
 use std::sync::LazyLock;
 
 use harness::client::{connect, produce_values};
-use harness::{Broker, ControlGroup, TIMEOUT, eventually_blocking};
+use harness::{Broker, ControlGroup, eventually_blocking};
 use ketcd::client::BrokerConn;
 
 use crate::broker::fixture::topic;
-use crate::broker::wire;
 use crate::hostile::MIB;
 
 /// The memory of a small pod.
@@ -56,22 +53,7 @@ impl LimitedBroker {
         assert!(ended.is_none(), "{what}: the broker ended with {ended:?}\n{}", self.node.output());
         assert_eq!(self.node.lines_with(0, "panicked"), 0, "{what}:\n{}", self.node.output());
         let most = before_bytes + KEPT_BYTES;
-        eventually_blocking(&format!("{what}: its memory is free again"), || {
-            self.wake_all_threads();
-            self.memory_bytes() <= most
-        });
-    }
-
-    /// Sends requests to all data threads: the allocator returns free memory to the system only when a thread
-    /// works.
-    fn wake_all_threads(&self) {
-        let connect = |_| TcpStream::connect(self.node.bootstrap()).expect("the broker accepts connections");
-        let mut sockets: Vec<TcpStream> = (0..16).map(connect).collect();
-        for socket in &mut sockets {
-            socket.set_read_timeout(Some(TIMEOUT)).unwrap();
-            socket.write_all(&wire::request(18, 0, 1, &[])).unwrap();
-            socket.read_exact(&mut [0; 4]).expect("ApiVersions is answered");
-        }
+        eventually_blocking(&format!("{what}: its memory is free again"), || self.memory_bytes() <= most);
     }
 }
 
