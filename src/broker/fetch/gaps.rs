@@ -5,8 +5,6 @@
 //! and 9, and an empty batch from 1 to 8. A fetch at offset 1 returns the record at 9, as it does at the
 //! source.
 
-use std::sync::Arc;
-
 use bytes::Bytes;
 use ketcd_base::types::Offset;
 use ketcd_log::{AbortedTransaction, Read, ReadOptions};
@@ -19,16 +17,23 @@ use super::read::read_with_aborted;
 /// needs that batch to reach the end.
 ///
 /// It also reads on if it has found only the empty batches that compaction keeps for producers, because
-/// kafka-go repeats a fetch that returns no record. Every compacted topic needs that.
-pub(super) async fn read_across_gaps(
-    partition: &Arc<Partition>,
+/// kafka-go repeats a fetch that returns no record. The batches of other topics are not looked at.
+#[inline]
+pub(super) async fn read_for_consumer(
+    partition: &Partition,
     mut from: Offset,
     mut options: ReadOptions,
     read_committed: bool,
 ) -> Result<(Read, Vec<AbortedTransaction>), PartitionError> {
+    let (is_mirrored, is_compacted) = {
+        let config = partition.log().config_ref();
+        (config.has_copied_batches, config.cleanup_compact)
+    };
+
     loop {
         let (mut read, aborted) = read_with_aborted(partition, from, options, read_committed).await?;
-        if let Some(end) = end_without_records(&read)
+        if (is_mirrored || is_compacted)
+            && let Some(end) = end_without_records(&read)
             && end < options.end
         {
             from = end;
@@ -36,19 +41,19 @@ pub(super) async fn read_across_gaps(
             continue;
         }
 
-        let last_gap = remove_gaps(&mut read);
-        if read.size_bytes == 0
-            && let Some(gap) = last_gap
+        if is_mirrored
+            && let Some(last_gap) = remove_gaps(&mut read)
+            && read.size_bytes == 0
         {
-            read.size_bytes = gap.len();
-            read.chunks.push(gap);
+            read.size_bytes = last_gap.len();
+            read.chunks.push(last_gap);
         }
         return Ok((read, aborted));
     }
 }
 
 /// Returns the offset after the batches of `read`, if it has some and all of them are empty.
-pub(super) fn end_without_records(read: &Read) -> Option<Offset> {
+fn end_without_records(read: &Read) -> Option<Offset> {
     let mut end = None;
     for found in read.chunks.iter().flat_map(split) {
         let (header, _) = found.ok()?;

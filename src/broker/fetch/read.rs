@@ -24,7 +24,7 @@ use tokio::time::Instant;
 use super::behind::{Backlog, DISK_READ_BYTES_MIN};
 use super::cold::{DiskWait, FetchRotation, rotated_places};
 use super::fetched::{Content, FetchError, Fetched, PartitionData, Records};
-use super::gaps::{end_without_records, read_across_gaps};
+use super::gaps::read_for_consumer;
 use super::look_up::{check_read, topic_in, why_missing};
 use super::session::FetchPartition;
 use super::{FetchParams, Fetches};
@@ -391,27 +391,8 @@ impl<'a> Reader<'a> {
             let read = pin!(log.read(from, options).into_future());
             (wait.measure(read).await.map_err(PartitionError::from)?, Vec::new())
         } else {
-            let read_committed = self.params.read_committed;
-            let (is_mirrored, is_compacted) = {
-                let config = log.config_ref();
-                (config.has_copied_batches, config.cleanup_compact)
-            };
-            let mut found = None;
-            if !is_mirrored {
-                found = Some(
-                    wait.measure(pin!(read_with_aborted(partition, from, options, read_committed))).await?,
-                );
-            }
-            match found {
-                Some(found) if !is_compacted || end_without_records(&found.0).is_none() => found,
-                // Without the box, this future would enlarge the future of every fetch.
-                _ => {
-                    wait.measure(
-                        Box::pin(read_across_gaps(partition, from, options, read_committed)).as_mut(),
-                    )
-                    .await?
-                }
-            }
+            let read = pin!(read_for_consumer(partition, from, options, self.params.read_committed));
+            wait.measure(read).await?
         };
         if is_committed {
             self.note_read(log, &read, &wanted);

@@ -6,8 +6,8 @@ use super::blocked::OldestTransaction;
 use super::members::Member;
 use crate::prelude::*;
 
-/// A committed offset stands still if it stays the same for this long while records wait. Consumers commit
-/// every 5 seconds by default.
+/// How long a committed offset may stay the same while records wait. After that it counts as standing still.
+/// A consumer with default settings commits twice in this time.
 pub const STILL_AFTER_MS: Millis = 12_000;
 
 /// The lag of one partition, as `-o json` prints it.
