@@ -67,11 +67,21 @@ impl ClassicGroup {
         Ok(())
     }
 
+    /// The member whose place a join takes, if any. A static member that has restarted has no member id.
+    pub(super) fn rejoining(&self, request: &JoinGroup) -> Option<&Member> {
+        match &request.instance {
+            Some(instance) if request.member.is_empty() => {
+                self.members.get(self.static_members.get(instance)?)
+            }
+            _ => self.members.get(&request.member),
+        }
+    }
+
     /// Whether `group.max.size` allows another member. During the join phase only members with a parked join
     /// count, so the last ones are refused if the limit was lowered. The same number bounds the unused member
     /// ids.
     fn is_within_max_size(&self, request: &JoinGroup, max_size: usize) -> bool {
-        let known = self.members.get(&request.member);
+        let known = self.rejoining(request);
         let pending_full = needs_an_id(request) && self.pending.len() >= max_size;
         match self.phase {
             Phase::Empty => !pending_full,

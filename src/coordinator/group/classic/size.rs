@@ -33,7 +33,7 @@ impl ClassicGroup {
     /// protocols.
     pub(super) fn has_room_for_join(&self, request: &JoinGroup, settings: &GroupConfig) -> bool {
         let joining = Member::joining(request.clone(), Ticket(0)).size_bytes();
-        let before = self.members.get(&request.member).map_or(0, Member::size_bytes);
+        let before = self.rejoining(request).map_or(0, Member::size_bytes);
         let pending = self.pending.len() * MEMBER_OVERHEAD_BYTES;
         (self.members_bytes + pending + joining).saturating_sub(before) <= settings.group_bytes_max
     }

@@ -77,7 +77,7 @@ impl ConsumerGroup {
         heartbeat: &ConsumerHeartbeat,
     ) -> Result<Admitted, Refused> {
         let request = &heartbeat.request;
-        self.check_size(context, &request.member)?;
+        self.check_size(context, &request.member, request.instance.as_deref())?;
         let joins = request.epoch == 0;
         let id = if request.member.is_empty() { &request.fresh_member } else { &request.member };
         let known = match &request.instance {
@@ -105,10 +105,16 @@ impl ConsumerGroup {
         Ok(Admitted { member: id.clone(), matched })
     }
 
-    /// A full group accepts only heartbeats of its members.
-    pub(super) fn check_size(&self, context: &Context<'_>, member: &Name) -> Result<(), Refused> {
+    /// A full group accepts only its members. A static member that has restarted has a new `member` id.
+    pub(super) fn check_size(
+        &self,
+        context: &Context<'_>,
+        member: &str,
+        instance: Option<&str>,
+    ) -> Result<(), Refused> {
         let max = context.settings.consumer_max_size;
-        if self.members.len() < max || self.members.contains_key(member) {
+        let is_static_member = instance.is_some_and(|instance| self.static_member(instance).is_some());
+        if self.members.len() < max || self.members.contains_key(member) || is_static_member {
             return Ok(());
         }
         let message = format!("The consumer group has reached its maximum capacity of {max} members.");

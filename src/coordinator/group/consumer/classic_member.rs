@@ -131,7 +131,7 @@ impl ConsumerGroup {
         if !context.settings.consumer_upgrade && !context.settings.consumer_downgrade {
             return Err(ErrorCode::InconsistentGroupProtocol);
         }
-        self.check_size(context, id)?;
+        self.check_size(context, id, request.instance.as_deref())?;
         let supported = |name: &Name| self.index.classic_protocols.get(name).copied().unwrap_or_default();
         let has_common = request.protocols.iter().any(|p| supported(&p.name) == self.index.classic);
         if &*request.protocol_type == CONSUMER && has_common {

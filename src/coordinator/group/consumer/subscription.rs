@@ -20,7 +20,7 @@ const REFRESH_MIN_MS: Millis = 10_000;
 
 impl ConsumerGroup {
     /// Writes changed metadata of a member, and the topics that its new pattern `matched`. Returns whether
-    /// its subscription changed.
+    /// its subscription changed, or the assignor of the group. Both need a new target.
     pub(super) fn set_metadata(
         &mut self,
         context: &mut Context<'_>,
@@ -30,6 +30,7 @@ impl ConsumerGroup {
     ) -> bool {
         let before = self.members.get(id).cloned().unwrap_or_else(|| Member::new(id.clone()));
         let names_changed = before.metadata.topic_names != metadata.topic_names;
+        let assignor = self.assignor(context.settings);
         self.write(context, ConsumerRecord::Member(id.clone(), Some(metadata)));
         let after = self.members.get(id).and_then(Member::pattern).cloned();
         let pattern_changed = before.pattern() != after.as_ref();
@@ -41,7 +42,7 @@ impl ConsumerGroup {
         {
             self.write_matches(context, pattern, topics);
         }
-        names_changed || pattern_changed
+        names_changed || pattern_changed || self.assignor(context.settings) != assignor
     }
 
     /// Writes a tombstone for a pattern that no member subscribes to any more.
