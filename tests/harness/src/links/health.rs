@@ -66,7 +66,13 @@ impl Health {
 
     fn names_etcd_at(&self, broker: u8) -> bool {
         // Without the space, the name of a command of ketcd would match.
-        let prefix = format!("broker {broker}");
-        self.problems.iter().any(|problem| problem.starts_with(&prefix) && problem.contains(" etcd"))
+        self.problems.iter().any(|problem| is_about(problem, broker) && problem.contains(" etcd"))
     }
+}
+
+/// Whether a problem begins with `broker 2` or, if several brokers report it, with `brokers 1, 2, 3:`.
+fn is_about(problem: &str, broker: u8) -> bool {
+    let several = problem.strip_prefix("brokers ").and_then(|rest| rest.split_once(':'));
+    problem.starts_with(&format!("broker {broker}"))
+        || several.is_some_and(|(ids, _)| ids.split(", ").any(|id| id.parse() == Ok(broker)))
 }
