@@ -1,5 +1,5 @@
-//! Groups over the network, with the real binary: how long a hundred members take to settle, in both
-//! protocols, and the cost of commits. `cargo bench -p ketcd --bench groups` prints one line per measurement,
+//! Groups over the network, with the real binary: how long the members of each protocol take to
+//! settle, and the cost of commits. `cargo bench -p ketcd --bench groups` prints one line per measurement,
 //! with the median, the minimum and the maximum.
 //!
 //! `KETCD_BENCH_BROKER=tests/setup/kafka-node.sh cargo bench -p ketcd --bench groups` measures Apache Kafka
@@ -9,14 +9,17 @@
 
 mod commits;
 
-use harness::groups::{self, classic, consumer};
-use harness::measure::{Measurement, start_broker};
+use harness::groups::{self, RebalanceTimes, classic, consumer, streams};
+use harness::measure::{Measurement, create, start_broker};
 use ketcd::types::Clock;
 
 /// Members per group.
 pub const MEMBERS: usize = 100;
 /// Partitions of the group's topic.
 pub const PARTITIONS: i32 = 1000;
+/// The members of the streams group, and the topic that it reads, with a task for each partition.
+const THREADS: usize = 20;
+const STREAMS_INPUT: (&str, i32) = ("streams-input", 500);
 const RUNS: usize = 3;
 
 fn main() {
@@ -31,40 +34,35 @@ fn main() {
             .print();
         let data = tempfile::tempdir().unwrap();
         let mut broker = start_broker(data.path(), &[]);
-        harness::measure::create(&mut broker.peer().await, groups::TOPIC, PARTITIONS).await;
+        create(&mut broker.peer().await, groups::TOPIC, PARTITIONS).await;
+        create(&mut broker.peer().await, STREAMS_INPUT.0, STREAMS_INPUT.1).await;
         groups::find_coordinator(&mut broker.peer().await).await;
-        let mut start = Vec::new();
-        let mut leave = Vec::new();
-        for run in 0..RUNS {
-            let marks = classic::start_and_leave(&broker, &clock, &format!("classic-{run}"), MEMBERS).await;
-            start.push(marks.start_ms);
-            leave.push(marks.leave_ms);
-        }
-        Measurement { name: "classic, 100 members: first join to all synced", unit: "ms", runs: start }
-            .print();
-        Measurement { name: "classic, 100 members: one leaves, all synced again", unit: "ms", runs: leave }
-            .print();
-        let mut start = Vec::new();
-        let mut leave = Vec::new();
-        for run in 0..RUNS {
-            let marks =
-                consumer::start_and_leave(&broker, &clock, &format!("consumer-{run}"), MEMBERS, PARTITIONS)
-                    .await;
-            start.push(marks.start_ms);
-            leave.push(marks.leave_ms);
-        }
-        Measurement {
-            name: "KIP-848, 100 members, 1,000 partitions: start to settled",
-            unit: "ms",
-            runs: start,
-        }
-        .print();
-        Measurement {
-            name: "KIP-848, 100 members, 1,000 partitions: one leaves, settled",
-            unit: "ms",
-            runs: leave,
-        }
-        .print();
+
+        let names = [
+            "classic, 100 members: first join to all synced",
+            "classic, 100 members: one leaves, all synced again",
+        ];
+        rebalances("classic", names, async |group| {
+            classic::start_and_leave(&broker, &clock, group, MEMBERS).await
+        })
+        .await;
+        let names = [
+            "KIP-848, 100 members, 1,000 partitions: start to settled",
+            "KIP-848, 100 members, 1,000 partitions: one leaves, settled",
+        ];
+        rebalances("consumer", names, async |group| {
+            consumer::start_and_leave(&broker, &clock, group, MEMBERS, PARTITIONS).await
+        })
+        .await;
+        let names = [
+            "streams, 20 members, 500 tasks: start to settled",
+            "streams, 20 members, 500 tasks: one leaves, all tasks assigned",
+        ];
+        rebalances("streams", names, async |group| {
+            streams::start_and_leave(&broker, &clock, group, THREADS, STREAMS_INPUT).await
+        })
+        .await;
+
         let rates = commits::rate(&broker, &clock, RUNS).await;
         Measurement {
             name: "commits, one partition each, 64 connections",
@@ -81,4 +79,17 @@ fn main() {
         broker.stop();
         commits::load(&clock).await.print();
     });
+}
+
+/// Runs `measure` with a new group each time, and prints its two times under their `names`.
+async fn rebalances(protocol: &str, names: [&'static str; 2], measure: impl AsyncFn(&str) -> RebalanceTimes) {
+    let mut times = [Vec::new(), Vec::new()];
+    for run in 0..RUNS {
+        let RebalanceTimes { start_ms, leave_ms } = measure(&format!("{protocol}-{run}")).await;
+        times[0].push(start_ms);
+        times[1].push(leave_ms);
+    }
+    for (name, runs) in names.into_iter().zip(times) {
+        Measurement { name, unit: "ms", runs }.print();
+    }
 }

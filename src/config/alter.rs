@@ -15,7 +15,7 @@ use super::key::{Check, Key, Kind, Support, Update};
 use super::load::Config;
 use super::merge::{key_of_listener, why_ignored};
 use super::registry::{
-    BROKER_KEYS, DEAD_LETTER_TOPIC, DeadLetterTopic, GROUP_KEYS, Scope, TOPIC_KEYS, TopicConfig,
+    BROKER_KEYS, DEAD_LETTER_TOPIC, DeadLetterTopic, GROUP_KEYS, Range, Scope, TOPIC_KEYS, TopicConfig,
     connection_overrides,
 };
 use super::value::{self, Value};
@@ -482,17 +482,17 @@ fn check_group(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result
         set.or_else(|| config.settings().topic_default(key, dynamic)).map_or(0, |value| value.integer())
     };
     for Key { name, .. } in GROUP_KEYS.iter().filter(|key| diff.new_value(key.name).is_some()) {
-        let bound = |which: &str| {
-            let key = BROKER_KEYS.get(&format!("group.{}", name.replacen('.', which, 1)));
-            key.map(|key| (key.name, config.settings().integer(key.name)))
-        };
-        let Some((least, min)) = bound(".min.") else { continue };
-        let Some((most, max)) = bound(".max.") else { continue };
-        let wanted = number(name);
-        if wanted < min {
-            return Err(AlterError::contradiction(least, min, name, wanted));
-        } else if wanted > max {
-            return Err(AlterError::contradiction(name, wanted, most, max));
+        let bound =
+            |which| Range::bound_of(name, which).map(|it| (it.name, config.settings().integer(it.name)));
+        if let Some((least, min)) = bound("min")
+            && number(name) < min
+        {
+            return Err(AlterError::contradiction(least, min, name, number(name)));
+        }
+        if let Some((most, max)) = bound("max")
+            && number(name) > max
+        {
+            return Err(AlterError::contradiction(name, number(name), most, max));
         }
     }
     if let Some(DeadLetterTopic { name, .. }) = DeadLetterTopic::of(Some(diff.after))
@@ -505,6 +505,7 @@ fn check_group(config: &Config, dynamic: &Dynamic<'_>, diff: Diff<'_>) -> Result
     for (session, heartbeat) in [
         ("consumer.session.timeout.ms", "consumer.heartbeat.interval.ms"),
         ("share.session.timeout.ms", "share.heartbeat.interval.ms"),
+        ("streams.session.timeout.ms", "streams.heartbeat.interval.ms"),
     ] {
         if (diff.changes(session) || diff.changes(heartbeat)) && number(session) <= number(heartbeat) {
             let rule = format!("must be more than {heartbeat} = {}", number(heartbeat));

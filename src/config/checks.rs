@@ -119,10 +119,11 @@ fn sizes(settings: &Settings, problems: &mut Vec<Problem>) {
 fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) {
     let mut error =
         |name: &str, what: String, help: &str| problems.push(settings.error(name, &what).help(help));
-    let share = &keys.share;
+    let GroupConfig { share, streams, .. } = keys;
     let sessions = [
         (keys.consumer_heartbeat_interval_ms, keys.consumer_session_timeout_ms),
         (share.heartbeat_interval_ms, share.session_timeout_ms),
+        (streams.heartbeat_interval_ms, streams.session_timeout_ms),
     ];
     let others = [
         keys.consumer_assignment_interval_ms,
@@ -130,6 +131,9 @@ fn groups(keys: &GroupConfig, settings: &Settings, problems: &mut Vec<Problem>) 
         share.deliveries_max,
         share.lock_ms,
         share.locks_max,
+        streams.assignment_interval_ms,
+        streams.standby_replicas,
+        streams.task_offset_interval_ms,
     ];
     for Range { key, default, min, max } in sessions.into_iter().flat_map(<[Range; 2]>::from).chain(others) {
         if !(min..=max).contains(&default) {

@@ -54,7 +54,7 @@ pub use registry::{
     AdvertisedListener, Balancing, BrokerConfig, CleanerConfig, CompressionType, ConnectionLimits,
     DEAD_LETTER_TOPIC, DeadLetterConfig, DeadLetterTopic, DeliveryRules, EtcdConfig, EtcdEndpoints,
     GroupConfig, ListenerConfig, OffsetReset, OutageAcks, Range, RemoteLimits, ReplicationConfig,
-    ShareConfig, StoreConfig, TopicConfig, TransactionConfig,
+    ShareConfig, StoreConfig, StreamsConfig, TopicConfig, TransactionConfig,
 };
 pub use security::plug_ins::PlugIn;
 pub use sources::origin::{Entry, Mode, Origin, ReadText};

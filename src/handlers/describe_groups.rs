@@ -1,14 +1,17 @@
 //! DescribeGroups (key 15), v0-6, returns classic groups with their members; ConsumerGroupDescribe (key 69),
 //! v0-1, KIP-848 groups with their members, assignments and target assignments; ShareGroupDescribe (key 77),
-//! v1, share groups.
+//! v1, share groups; StreamsGroupDescribe (key 89), v0-1, streams groups with their topologies.
 //!
 //! - DescribeGroups v3+: authorized operations. v4+: instance ids (KIP-345). A group that does not exist is
 //!   GROUP_ID_NOT_FOUND with a message from v6 on (KIP-1043); before, it is `Dead` without an error.
 //! - ConsumerGroupDescribe v1+: the protocol of each member (KIP-1099).
 
 use ketcd_base::types::MaybeFuture;
+use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::each;
-use ketcd_coordinator::group::command::{DescribeClassic, DescribeConsumer, DescribeShare, Name};
+use ketcd_coordinator::group::command::{
+    DescribeClassic, DescribeConsumer, DescribeShare, DescribeStreams, Name,
+};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::classic_group::{DescribeGroups, DescribeGroupsResponse, DescribedGroup};
 use ketcd_protocol::messages::consumer_group::{
@@ -17,11 +20,15 @@ use ketcd_protocol::messages::consumer_group::{
 use ketcd_protocol::messages::share_group::{
     DescribedShareGroup, ShareGroupDescribe, ShareGroupDescribeResponse,
 };
+use ketcd_protocol::messages::streams_group::{
+    DESCRIPTION_NOT_STORED, DescribedStreamsGroup, DescribedSubtopology, StreamsGroupDescribe,
+    StreamsGroupDescribeResponse,
+};
 
 use super::dispatch::access::{Access, Operation};
 use super::dispatch::endpoint::{Api, RequestContext, Versions};
 use super::dispatch::wire::keep_first;
-use super::dispatch::wire_groups::{check_share_groups, operations, poll_in_order};
+use super::dispatch::wire_groups::{check_share_groups, check_streams_groups, operations, poll_in_order};
 
 impl Api for DescribeGroups {
     const VERSIONS: Versions = 0..=6;
@@ -88,6 +95,50 @@ impl Api for ShareGroupDescribe {
             ShareGroupDescribeResponse { groups: groups.await, ..Default::default() }
         })
     }
+}
+
+impl Api for StreamsGroupDescribe {
+    const VERSIONS: Versions = 0..=1;
+
+    fn handle(mut self, context: RequestContext, access: Access) -> MaybeFuture<Self::Response> {
+        keep_first(&mut self.groups, Clone::clone);
+        let Self { groups, include_authorized_operations: is_asked, include_topology_description } = self;
+        poll_in_order(async move {
+            let groups = each(groups, |group| async {
+                let described = describe_streams(&context, &access, &group).await;
+                let mut described = described.unwrap_or_else(|ApiError { code, message }| {
+                    DescribedStreamsGroup { error: code, message: Some(message), group, ..Default::default() }
+                });
+                described.authorized_operations =
+                    operations(&access, &described.group, is_asked, described.error);
+                if include_topology_description && described.error.is_none() {
+                    described.topology_description_status = DESCRIPTION_NOT_STORED;
+                }
+                described
+            });
+            StreamsGroupDescribeResponse { groups: groups.await, ..Default::default() }
+        })
+    }
+}
+
+async fn describe_streams(
+    context: &RequestContext,
+    access: &Access,
+    group: &Name,
+) -> Result<DescribedStreamsGroup, ApiError> {
+    access.group(Operation::Describe, group)?;
+    check_streams_groups(context)?;
+    if group.is_empty() {
+        return Err(ErrorCode::InvalidGroupId.into());
+    }
+
+    let described = context.broker.coordinators.group.ask(group, DescribeStreams(group.clone())).await?;
+    if !described.subtopologies().flat_map(DescribedSubtopology::topics).all(|topic| access.sees_topic(topic))
+    {
+        let why = "The described group uses topics that the client is not authorized to describe.";
+        return Err(ApiError::new(ErrorCode::TopicAuthorizationFailed, why));
+    }
+    Ok(*described)
 }
 
 async fn describe_share(

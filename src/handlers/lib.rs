@@ -104,6 +104,7 @@ mod share_fetch;
 mod share_group_heartbeat;
 mod share_group_offsets;
 mod share_state;
+mod streams_group_heartbeat;
 mod transactions;
 mod txn_offset_commit;
 mod unregister_broker;
@@ -136,6 +137,7 @@ use ketcd_protocol::messages::share_state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,
 };
+use ketcd_protocol::messages::streams_group::{StreamsGroupDescribe, StreamsGroupHeartbeat};
 use ketcd_protocol::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
@@ -211,6 +213,8 @@ pub static REGISTRY: &[ApiEntry] = &[
     endpoint::<WriteShareGroupState>(),
     endpoint::<DeleteShareGroupState>(),
     endpoint::<ReadShareGroupStateSummary>(),
+    endpoint::<StreamsGroupHeartbeat>(),
+    endpoint::<StreamsGroupDescribe>(),
     endpoint::<DescribeShareGroupOffsets>(),
     endpoint::<AlterShareGroupOffsets>(),
     endpoint::<DeleteShareGroupOffsets>(),

@@ -27,6 +27,8 @@ pub const KETCD_VERSION: &str = "ketcd.version";
 pub const TRANSACTION_VERSION: &str = "transaction.version";
 /// Kafka's feature for share groups.
 pub const SHARE_VERSION: &str = "share.version";
+/// Kafka's feature for streams groups.
+pub const STREAMS_VERSION: &str = "streams.version";
 /// The feature for tiered storage.
 pub const TIERED_VERSION: &str = "tiered.version";
 /// The feature for mirrors.
@@ -91,6 +93,12 @@ pub static FEATURES: &[Feature] = &[
         supported: Levels { min: 0, max: DEAD_LETTERS },
         level_before: 0,
         objection: |image, level| if level < DEAD_LETTERS { dead_letters(image) } else { None },
+    },
+    Feature {
+        name: STREAMS_VERSION,
+        supported: Levels { min: 0, max: 1 },
+        level_before: 0,
+        objection: |_, _| None,
     },
     Feature {
         name: TIERED_VERSION,
@@ -308,6 +316,11 @@ impl ClusterImage {
     /// Whether [`SHARE_VERSION`] is at [`DEAD_LETTERS`].
     pub fn has_dead_letters(&self) -> bool {
         find(SHARE_VERSION).is_some_and(|feature| self.level(feature) >= DEAD_LETTERS)
+    }
+
+    /// Fails unless [`STREAMS_VERSION`] is finalized.
+    pub fn check_streams_groups(&self) -> Result<(), MetadataError> {
+        self.check_level(STREAMS_VERSION, "streams groups are off")
     }
 
     /// Fails unless [`MIRROR_VERSION`] is finalized.

@@ -28,6 +28,7 @@ use super::messages::share_state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,
 };
+use super::messages::streams_group::{StreamsGroupDescribe, StreamsGroupHeartbeat};
 use super::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
@@ -290,6 +291,8 @@ pub static APIS: &[Api] = apis! {
     85 WriteShareGroupState (0-1, flexible 0+) (WriteShareGroupState)
     86 DeleteShareGroupState (0-0, flexible 0+) (DeleteShareGroupState)
     87 ReadShareGroupStateSummary (0-1, flexible 0+) (ReadShareGroupStateSummary)
+    88 StreamsGroupHeartbeat (0-1, flexible 0+) (StreamsGroupHeartbeat)
+    89 StreamsGroupDescribe (0-1, flexible 0+) (StreamsGroupDescribe)
     90 DescribeShareGroupOffsets (0-1, flexible 0+) (DescribeShareGroupOffsets)
     91 AlterShareGroupOffsets (0-0, flexible 0+) (AlterShareGroupOffsets)
     92 DeleteShareGroupOffsets (0-0, flexible 0+) (DeleteShareGroupOffsets)
@@ -311,7 +314,7 @@ mod tests {
     fn keys_that_clients_cannot_use_are_unknown() {
         assert_eq!((name(0), name(75), name(-1)), ("Produce", "DescribeTopicPartitions", "Unknown"));
         assert!(api(8).is_some_and(|api| api.decodes(2) && api.decodes(10) && !api.decodes(11)));
-        for key in [-1, 4, 7, 52, 88, 94, i16::MAX] {
+        for key in [-1, 4, 7, 52, 93, 94, i16::MAX] {
             assert!(api(key).is_none());
             assert!(!is_flexible(key, 0));
         }

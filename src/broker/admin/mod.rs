@@ -14,6 +14,7 @@ pub mod leaving;
 pub mod limits;
 pub mod reassignments;
 mod refusals;
+pub mod streams_topics;
 pub mod topics;
 pub mod undelete;
 
@@ -23,6 +24,7 @@ use ketcd_base::sys::files::lock::ignores_case;
 
 use self::auto_create::{AutoCreations, MirrorNames};
 use self::collisions::Collisions;
+use self::streams_topics::CreatingGroups;
 use self::topics::replica_limit::ReplicaLimit;
 use super::context::BrokerContext;
 use super::election::after_restore::AfterRestore;
@@ -44,6 +46,7 @@ pub struct Admin {
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
     pub mirror_names: MirrorNames,
+    pub creating_groups: CreatingGroups,
 }
 
 impl Admin {
@@ -66,6 +69,7 @@ impl Admin {
             collisions: Collisions::new(folders_ignore_case),
             auto_creations: AutoCreations::default(),
             mirror_names: MirrorNames::default(),
+            creating_groups: CreatingGroups::default(),
         })
     }
 }

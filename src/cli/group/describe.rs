@@ -64,20 +64,34 @@ fn page(group: &Group, format: Format) -> Screen {
     if let Some(coordinator) = group.coordinator {
         head.push_str(&format!("  coordinator {coordinator}"));
     }
-    let table = Table::new(&["MEMBER", "CLIENT", "HOST", "PARTITIONS", "ASSIGNMENT"]);
-    let table = table.wide(&["INSTANCE", "RACK", "EPOCH", "TARGET"]).rows(&group.members, |it| {
-        let owned = it.assignment.as_ref();
-        let partitions = owned.map(|owned| owned.values().map(Vec::len).sum::<usize>());
-        // Only if it differs from the current assignment.
-        let target = it.target.as_ref().filter(|target| Some(*target) != owned).map(assignment::text);
-        let owned = owned.map(assignment::text);
-        json!([it.member, it.client, it.host, partitions, owned, it.instance, it.rack, it.epoch, target])
-    });
+    let table = members(group);
     match format {
         Format::Plain => table.render(format),
         _ if group.members.is_empty() => Screen::line(head),
         _ => Screen::line(head) + table.render(format),
     }
+}
+
+/// A streams group has two more columns.
+fn members(group: &Group) -> Table {
+    let for_streams = |column| (group.kind == "streams").then_some(column);
+    let columns =
+        ["MEMBER", "CLIENT", "HOST", "PARTITIONS", "ASSIGNMENT"].into_iter().chain(for_streams("STANDBY"));
+    let wide = ["INSTANCE", "RACK", "EPOCH", "TARGET"].into_iter().chain(for_streams("PROCESS"));
+    Table::new(&Vec::from_iter(columns)).wide(&Vec::from_iter(wide)).rows(&group.members, |it| {
+        let owned = it.assignment.as_ref();
+        let partitions = owned.map(|owned| owned.values().map(Vec::len).sum::<usize>());
+        // Only if it differs from the current assignment.
+        let target = it.target.as_ref().filter(|target| Some(*target) != owned).map(assignment::text);
+        let owned = owned.map(assignment::text);
+
+        let mut row =
+            vec![json!(it.member), json!(it.client), json!(it.host), json!(partitions), json!(owned)];
+        row.extend(it.standby.iter().map(|standby| json!(assignment::text(standby))));
+        row.extend([json!(it.instance), json!(it.rack), json!(it.epoch), json!(target)]);
+        row.extend(it.process.iter().map(|process| json!(process)));
+        row.into()
+    })
 }
 
 #[cfg(test)]
@@ -106,6 +120,7 @@ mod tests {
                 epoch: Some(6),
                 assignment: Some(Partitions::from([("orders".to_owned(), vec![0, 1, 2])])),
                 target: Some(Partitions::from([("orders".to_owned(), vec![0])])),
+                ..Member::default()
             }],
         }
     }

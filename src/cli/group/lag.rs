@@ -134,13 +134,10 @@ mod tests {
             assignment_epoch: None,
             members: vec![Member {
                 member: "py-1-uuid".to_owned(),
-                instance: None,
                 client: "py-1".to_owned(),
                 host: "127.0.0.1".to_owned(),
-                rack: None,
-                epoch: None,
                 assignment: Some([("hello".to_owned(), vec![0, 1])].into()),
-                target: None,
+                ..Member::default()
             }],
             has_hidden_topics: false,
         }

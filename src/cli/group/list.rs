@@ -12,8 +12,8 @@ Examples:
   ketcd group list --state Stable --state Empty --type consumer
   ketcd group list -o json | jq -r '.[].group'
 
-States: Empty, PreparingRebalance, CompletingRebalance, Stable, Assigning, Reconciling, Dead. \
-Types: classic, consumer (KIP-848), share (KIP-932).")]
+States: Empty, PreparingRebalance, CompletingRebalance, Stable, Assigning, Reconciling, NotReady, Dead. \
+Types: classic, consumer (KIP-848), share (KIP-932), streams (KIP-1071).")]
 pub struct ListArgs {
     /// Only groups in this state (repeatable)
     #[arg(long, value_name = "STATE")]

@@ -6,8 +6,10 @@ use std::time::Duration;
 
 use ketcd_base::types::Millis;
 
+use super::BROKER_KEYS;
 use super::share::ShareConfig;
 use super::table::{Values, keys};
+use crate::key::Key;
 use crate::value::Value;
 
 keys! {
@@ -77,6 +79,32 @@ keys! {
         offsets_topic_compression_codec: u8 = "offsets.topic.compression.codec = 0 (int high)";
         /// `group.share.*` and `share.*`.
         share: ShareConfig, ShareConfig::new;
+        /// `group.streams.*`.
+        streams: StreamsConfig, StreamsConfig::new;
+    }
+}
+
+keys! {
+    /// Configuration of streams groups.
+    #[derive(Debug, Clone, PartialEq, Eq)]
+    pub struct StreamsConfig {
+        ["Streams groups"]
+        /// Maximum number of members of a streams group.
+        max_size: usize = "group.streams.max.size = 2147483647 (int >=1)";
+        /// `group.coordinator.rebalance.protocols` has `streams`.
+        is_enabled: bool, |values| values("group.coordinator.rebalance.protocols").includes("streams");
+        /// `group.streams.session.timeout.ms` and its bounds.
+        session_timeout_ms: Range, |values| Range::of("streams.session.timeout.ms", values);
+        /// `group.streams.heartbeat.interval.ms` and its bounds.
+        heartbeat_interval_ms: Range, |values| Range::of("streams.heartbeat.interval.ms", values);
+        /// `group.streams.assignment.interval.ms` and its bounds.
+        assignment_interval_ms: Range, |values| Range::of("streams.assignment.interval.ms", values);
+        /// `group.streams.initial.rebalance.delay.ms`.
+        initial_delay_ms: Range, |values| Range::of("streams.initial.rebalance.delay.ms", values);
+        /// `group.streams.num.standby.replicas` and its maximum.
+        standby_replicas: Range, |values| Range::of("streams.num.standby.replicas", values);
+        /// `group.streams.task.offset.interval.ms` and its minimum.
+        task_offset_interval_ms: Range, |values| Range::of("streams.task.offset.interval.ms", values);
     }
 }
 
@@ -100,8 +128,15 @@ pub struct Range {
 impl Range {
     /// The broker's values for the key `key` of groups.
     pub(super) fn of(key: &'static str, values: Values<'_>) -> Self {
-        let number = |bound: &str| values(&format!("group.{}", key.replacen('.', bound, 1))).into();
-        Self { key, default: number("."), min: number(".min."), max: number(".max.") }
+        let bound = |which| Self::bound_of(key, which).map(|bound| values(bound.name).into());
+        let default = values(&format!("group.{key}")).into();
+        Self { key, default, min: bound("min").unwrap_or(0), max: bound("max").unwrap_or(i32::MAX) }
+    }
+
+    /// The broker's key with the `"min"` or the `"max"` of a key of groups, if there is one.
+    pub(crate) fn bound_of(key: &str, which: &str) -> Option<&'static Key> {
+        let (protocol, name) = key.split_once('.')?;
+        BROKER_KEYS.get(&format!("group.{protocol}.{which}.{}", name.trim_start_matches("num.")))
     }
 
     /// The value for a group with these configuration overrides.

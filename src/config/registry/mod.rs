@@ -24,7 +24,7 @@ pub use broker::{AdvertisedListener, BrokerConfig, EtcdConfig, EtcdEndpoints, Li
 pub use cleaner::CleanerConfig;
 pub use connections::ConnectionLimits;
 pub(super) use connections::connection_overrides;
-pub use groups::{GroupConfig, Range};
+pub use groups::{GroupConfig, Range, StreamsConfig};
 pub use quotas::QuotaConfig;
 pub use replication::{Balancing, ReplicationConfig};
 pub use share::{
@@ -89,6 +89,7 @@ pub static BROKER_KEYS: LazyLock<Scope> = LazyLock::new(|| {
             GroupConfig::KEYS,
             ShareConfig::KEYS,
             DeadLetterConfig::KEYS,
+            StreamsConfig::KEYS,
             TransactionConfig::KEYS,
             StoreConfig::KEYS,
             RemoteLimits::KEYS,

@@ -11,6 +11,9 @@ const PROBES: &str = include_str!("../../../tests/fixtures/config/kafka-4.4.0-pr
 const DIFFERENCES: &[(&str, &str, &str, &str)] = &[
     ("broker", "log.dir", "default", "data must survive a reboot, which /tmp does not"),
     ("broker", "default.replication.factor", "default", "one replica loses records with one disk"),
+    ("broker", "group.streams.heartbeat.interval.ms", "default", "the tasks of a leaver wait for heartbeats"),
+    ("broker", "group.streams.min.heartbeat.interval.ms", "default", "it must allow the default"),
+    ("group", "streams.heartbeat.interval.ms", "default", "it follows the broker's default"),
     ("broker", "listeners", "update", "listeners are opened at start"),
     ("broker", "listener.security.protocol.map", "update", "listeners are opened at start"),
     ("broker", "num.replica.fetchers", "update", "a partition cannot move between running fetchers"),

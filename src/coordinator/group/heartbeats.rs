@@ -1,13 +1,17 @@
-//! Code common to consumer groups and share groups: the coordinator assigns their partitions, and members
-//! only send heartbeats.
+//! Code common to consumer groups, share groups and streams groups: the coordinator assigns their work, and
+//! members only send heartbeats.
 
 use ketcd_base::types::Millis;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
 
 use super::command::{
-    ConsumerGroupHeartbeatResponse, DescribedAssignment, DescribedPartitions, Name, Partitions,
+    ConsumerGroupHeartbeatResponse, DescribedAssignment, DescribedPartitions, GroupKind, Name, Partitions,
 };
+use super::context::Context;
+
+/// Minimum time for which a new coordinator keeps the offsets of an empty group.
+const KEPT_AFTER_LOAD_MS: Millis = 3_600_000;
 
 /// The error and the message of a refused request.
 #[derive(Debug)]
@@ -41,6 +45,28 @@ impl From<Refused> for ErrorCode {
 pub fn unknown_member(member: &str, group: &str) -> Refused {
     let message = format!("Member {member} is not a member of group {group}.");
     Refused::new(ErrorCode::UnknownMemberId, message)
+}
+
+/// The error for a new member of a group that has `max` members.
+pub fn group_is_full(kind: GroupKind, max: usize) -> Refused {
+    let message = format!("The {} group has reached its maximum capacity of {max} members.", kind.name());
+    Refused::new(ErrorCode::GroupMaxSizeReached, message)
+}
+
+/// Refuses a heartbeat with a blank name.
+pub fn check_names(group: &str, instance: Option<&str>, rack: Option<&str>) -> Result<(), Refused> {
+    let names = [("GroupId", Some(group)), ("InstanceId", instance), ("RackId", rack)];
+    match names.into_iter().find(|(_, name)| name.is_some_and(|name| name.trim().is_empty())) {
+        Some((field, _)) => Err(Refused::new(ErrorCode::InvalidRequest, format!("{field} can't be empty."))),
+        None => Ok(()),
+    }
+}
+
+/// The time from which the offsets of a group expire if it is loaded without members. A new coordinator does
+/// not know when the last member left, and offsets must expire although coordinators change every day.
+pub fn empty_since_after_load(context: &Context<'_>) -> Millis {
+    let expired = context.settings.offsets_retention_ms.saturating_sub(KEPT_AFTER_LOAD_MS).max(0);
+    context.now.wall_ms.saturating_sub(expired)
 }
 
 /// Topic names sorted and without duplicates.

@@ -7,7 +7,7 @@
 //! dropped and replayed from its log, as after a change of leaders.
 //!
 //! Read first: [`command`], [`shard`]. Then [`classic`] (the protocol in which clients assign), [`consumer`]
-//! (KIP-848) or [`share`] (KIP-932).
+//! (KIP-848), [`share`] (KIP-932) or [`streams`] (KIP-1071).
 
 pub mod assignor;
 pub mod classic;
@@ -15,6 +15,8 @@ pub mod command;
 pub mod consumer;
 pub mod context;
 mod counts;
+mod epochs;
+mod fencing;
 mod handle;
 mod heartbeats;
 pub mod offsets;
@@ -23,6 +25,8 @@ pub mod records;
 pub mod regex;
 pub mod shard;
 pub mod share;
+mod static_members;
+pub mod streams;
 #[cfg(test)]
 mod tests;
 pub mod timers;

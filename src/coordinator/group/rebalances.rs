@@ -54,6 +54,11 @@ pub(super) fn client_reason(reason: Option<&str>) -> String {
     shortened(reason.unwrap_or("not provided"), TEXT_CHARS_MAX).into_owned()
 }
 
+/// Names a member for a [`Reason`] if its id is a random text.
+pub(super) fn member_with_client(member: &str, client_id: &str, client_host: &str) -> String {
+    format!("{member} ({client_id}@{})", client_host.trim_start_matches('/'))
+}
+
 /// The start of one rebalance.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Rebalance {

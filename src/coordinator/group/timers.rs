@@ -17,12 +17,16 @@ pub enum TimerKey {
     ConsumerSession(Name, Name),
     /// Consumer: a member has not revoked its partitions in time.
     ConsumerRebalance(Name, Name),
-    /// Consumer: the next assignment may be computed (`group.consumer.assignment.interval.ms`).
+    /// Consumer and streams: the next assignment may be computed (`group.*.assignment.interval.ms`).
     Assignment(Name),
     /// Consumer: a classic member in a consumer group has not synced or joined in time.
     ConsumerClassic(Name, Name),
     /// Share: the session of a member ends.
     ShareSession(Name, Name),
+    /// Streams: the session of a member ends.
+    StreamsSession(Name, Name),
+    /// Streams: a member has not given up its tasks in time.
+    StreamsRebalance(Name, Name),
     /// Next search for expired offsets and groups.
     Expiry,
 }

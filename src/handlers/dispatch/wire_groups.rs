@@ -74,6 +74,20 @@ pub fn check_share_groups(context: &RequestContext) -> Result<(), ApiError> {
     Err(ApiError::new(ErrorCode::UnsupportedVersion, why))
 }
 
+/// Errors: UNSUPPORTED_VERSION if the broker's settings or the cluster's feature level turn streams groups
+/// off.
+pub fn check_streams_groups(context: &RequestContext) -> Result<(), ApiError> {
+    if !context.broker.broker_config().groups.streams.is_enabled {
+        let why = "streams groups are off: add streams to group.coordinator.rebalance.protocols";
+        return Err(ApiError::new(ErrorCode::UnsupportedVersion, why));
+    }
+    context
+        .broker
+        .image()
+        .check_streams_groups()
+        .map_err(|why| ApiError::new(ErrorCode::UnsupportedVersion, why))
+}
+
 /// Sends a request to the coordinator of `group`. `refused` makes the response if the client is not
 /// `allowed`, if there is no coordinator, or if it cannot answer.
 pub fn ask_coordinator<Q: IntoCommand<GroupShard, Response: Send>>(

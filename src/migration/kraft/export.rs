@@ -83,6 +83,11 @@ pub fn export(backup: &Backup, directories: &Directories, release: Release) -> K
             start with them";
         differences.push(Difference { what: "share groups".to_owned(), why: why.to_owned() });
     }
+    if image.check_streams_groups().is_ok() {
+        let why = "off until `kafka-features upgrade --release-version 4.2`; if you have used them, run \
+            Kafka 4.2.1 or later: earlier releases can fail to load __consumer_offsets with their records";
+        differences.push(Difference { what: "streams groups".to_owned(), why: why.to_owned() });
+    }
     let mut ids = 1_u128..;
     for (resource, entries) in image.acls.iter() {
         records.extend(entries.iter().zip(&mut ids).map(|(entry, id)| {

@@ -71,7 +71,7 @@ fn exported_metadata_is_read_back() {
     let snapshot = export(&before, &Directories::new(), Release::V4_0);
     assert!(is_exported(&snapshot.name), "{}", snapshot.name);
     let left_out: Vec<&str> = snapshot.differences.iter().map(|one| one.what.as_str()).collect();
-    assert_eq!(left_out, ["configuration ketcd.flush of orders"]);
+    assert_eq!(left_out, ["configuration ketcd.flush of orders", "streams groups"]);
     std::fs::write(directory.path().join(&snapshot.name), &snapshot.bytes).unwrap();
     let read = log::read(directory.path()).unwrap();
     assert!(read.end.1 > 0);

@@ -322,22 +322,33 @@ impl Cluster {
         create: bool,
     ) -> LocalBoxFuture<'b, Outcome<&'a MetadataResponse>> {
         Box::pin(async move {
-            let version = self.first.version_of::<MetadataRequest>()?;
-            let named = topics.map(|names| {
-                let topic = |name: &&str| {
-                    metadata_request::MetadataRequestTopic::default().with_name(Some(topic_name(name)))
-                };
-                names.iter().map(topic).collect::<Vec<_>>()
-            });
-            // Version 0 requests all topics with an empty list, later versions with null.
-            let all = (version == 0).then(Vec::new);
-            let mut request = MetadataRequest::default().with_topics(named.or(all));
-            if version >= 4 {
-                request = request.with_allow_auto_topic_creation(create);
-            }
-            self.metadata = self.ask_with_failover(&request, version).await?;
+            self.metadata = self.ask_for_metadata(topics, create).await?;
             Ok(&self.metadata)
         })
+    }
+
+    /// Returns the numbers of partitions of those `topics` that exist. The last metadata stays as it is.
+    pub async fn partition_counts(&mut self, topics: &[&str]) -> Outcome<BTreeMap<String, usize>> {
+        let found = self.ask_for_metadata(Some(topics), false).await?.topics;
+        let existing = found.iter().filter(|topic| !topic.partitions.is_empty());
+        Ok(existing.map(|topic| (name_of(topic), topic.partitions.len())).collect())
+    }
+
+    async fn ask_for_metadata(&mut self, topics: Option<&[&str]>, create: bool) -> Outcome<MetadataResponse> {
+        let version = self.first.version_of::<MetadataRequest>()?;
+        let named = topics.map(|names| {
+            let topic = |name: &&str| {
+                metadata_request::MetadataRequestTopic::default().with_name(Some(topic_name(name)))
+            };
+            names.iter().map(topic).collect::<Vec<_>>()
+        });
+        // Version 0 requests all topics with an empty list, later versions with null.
+        let all = (version == 0).then(Vec::new);
+        let mut request = MetadataRequest::default().with_topics(named.or(all));
+        if version >= 4 {
+            request = request.with_allow_auto_topic_creation(create);
+        }
+        self.ask_with_failover(&request, version).await
     }
 
     /// The connection to a broker of the last metadata.

@@ -165,7 +165,7 @@ async fn add_open_transactions(cluster: &mut Cluster, lags: &mut [GroupLag]) {
 /// The names of all groups of consumers, including those that only have offsets.
 async fn all(cluster: &mut Cluster) -> Outcome<Vec<String>> {
     let mut groups = list(cluster).await?;
-    groups.retain(|group| matches!(group.protocol_type.as_str(), "consumer" | "share" | ""));
+    groups.retain(|group| matches!(group.protocol_type.as_str(), "consumer" | "share" | "streams" | ""));
     // Two brokers may list a group while its coordinator moves.
     groups.dedup_by(|a, b| a.group == b.group);
     Ok(groups.into_iter().map(|listed| listed.group).collect())

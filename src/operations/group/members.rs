@@ -17,7 +17,7 @@ use super::committed::{Offsets, committed};
 use super::list::ListedGroup;
 use super::many::Question;
 use super::share::start_offsets;
-use super::{assignment, group_id};
+use super::{assignment, group_id, streams};
 use crate::client::coordinators::Kind;
 use crate::prelude::*;
 
@@ -32,7 +32,7 @@ pub type Partitions = BTreeMap<String, Vec<i32>>;
 pub struct Group {
     /// The group id.
     pub group: String,
-    /// `classic`, `consumer` (KIP-848) or `share` (KIP-932).
+    /// `classic`, `consumer` (KIP-848), `share` (KIP-932) or `streams` (KIP-1071).
     #[serde(rename = "type")]
     pub kind: &'static str,
     /// The state, as the broker returns it.
@@ -73,6 +73,12 @@ pub struct Member {
     pub assignment: Option<Partitions>,
     /// The target assignment (KIP-848).
     pub target: Option<Partitions>,
+    /// The process that a member of a streams group is a thread of.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub process: Option<String>,
+    /// The input partitions of the standby tasks of a member of a streams group.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub standby: Option<Partitions>,
 }
 
 impl Group {
@@ -123,7 +129,7 @@ impl Group {
     }
 }
 
-/// Describes a group, as a consumer group, a classic one or a share group. `None` if it does not exist.
+/// Describes a group of any type. `None` if it does not exist.
 pub async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
     let group = describe_any_type(cluster, name).await?;
     Ok(group.map(|group| without_hidden_topics(cluster, group)))
@@ -191,7 +197,9 @@ async fn describe_consumer_groups(cluster: &mut Cluster, names: &[&str]) -> BTre
 
 fn without_hidden_topics(cluster: &Cluster, mut group: Group) -> Group {
     let members = group.members.iter_mut();
-    for topics in members.flat_map(|member| member.assignment.iter_mut().chain(&mut member.target)) {
+    for topics in
+        members.flat_map(|member| [&mut member.assignment, &mut member.target, &mut member.standby]).flatten()
+    {
         group.has_hidden_topics |= remove_hidden(cluster, topics);
     }
     group
@@ -222,7 +230,8 @@ async fn describe_any_type(cluster: &mut Cluster, name: &str) -> Outcome<Option<
     let Some(found) = response.await?.groups.into_iter().next() else { return Ok(None) };
     // Up to version 5 a missing group is reported as Dead.
     if found.error_code == ErrorCode::GroupIdNotFound.code() || found.group_state.as_str() == "Dead" {
-        return describe_share(cluster, name).await;
+        let share = describe_share(cluster, name).await?;
+        return if share.is_some() { Ok(share) } else { streams::describe(cluster, name).await };
     }
     cluster.check(what, found.error_code, &found.error_message)?;
     let coordinator = cluster.coordinator(Kind::Group, name).await?;
@@ -245,7 +254,7 @@ async fn describe_share(cluster: &mut Cluster, name: &str) -> Outcome<Option<Gro
 }
 
 /// Whether the group is of the type that was asked for.
-const fn is_found(error: ErrorCode) -> bool {
+pub(super) const fn is_found(error: ErrorCode) -> bool {
     !matches!(error, ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
 }
 
@@ -271,6 +280,7 @@ fn of_consumer(found: &DescribedConsumerGroup, coordinator: i32) -> Group {
         epoch: Some(member.epoch),
         assignment: Some(partitions(&member.assignment)),
         target: Some(partitions(&member.target)),
+        ..Member::default()
     });
     Group {
         group: found.group.to_string(),
@@ -332,7 +342,7 @@ fn of_classic(found: describe_groups_response::DescribedGroup, coordinator: i32)
     }
 }
 
-fn by_id(members: impl Iterator<Item = Member>) -> Vec<Member> {
+pub(super) fn by_id(members: impl Iterator<Item = Member>) -> Vec<Member> {
     let mut members: Vec<Member> = members.collect();
     members.sort_by(|a, b| a.member.cmp(&b.member));
     members
@@ -348,6 +358,6 @@ fn partitions(assignment: &DescribedAssignment) -> Partitions {
 }
 
 /// Java prints a slash before an address.
-fn host(host: &str) -> String {
+pub(super) fn host(host: &str) -> String {
     host.trim_start_matches('/').to_owned()
 }

@@ -13,6 +13,7 @@ pub mod partition_lag;
 pub mod rebalances;
 pub mod seek;
 pub mod share;
+mod streams;
 
 use crate::prelude::*;
 

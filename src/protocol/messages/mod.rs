@@ -15,4 +15,5 @@ pub mod produce;
 pub mod share_fetch;
 pub mod share_group;
 pub mod share_state;
+pub mod streams_group;
 pub mod transactions;

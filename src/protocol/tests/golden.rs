@@ -15,6 +15,7 @@ use crate::messages::consumer_group::{ConsumerGroupDescribe, ConsumerGroupHeartb
 use crate::messages::list_offsets::ListOffsetsRequest;
 use crate::messages::log_dirs::DescribeLogDirsRequest;
 use crate::messages::offsets::{OffsetCommit, OffsetDelete, OffsetFetchRequest};
+use crate::messages::streams_group::{StreamsGroupDescribe, StreamsGroupHeartbeat};
 use crate::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, TxnOffsetCommit, WriteTxnMarkers,
 };
@@ -107,6 +108,8 @@ fn declared_requests_are_encoded_as_by_kafka() {
             65 => same::<DescribeTransactions>(header.api_version, &body),
             68 => equal::<ConsumerGroupHeartbeat>(header.api_version, &body),
             69 => same::<ConsumerGroupDescribe>(header.api_version, &body),
+            88 => equal::<StreamsGroupHeartbeat>(header.api_version, &body),
+            89 => same::<StreamsGroupDescribe>(header.api_version, &body),
             _ => {}
         }
     }

@@ -22,8 +22,10 @@ pub use crate::broker::shared::shared;
 pub const LONG_MS: i32 = 600_000;
 
 /// The keys of the times after which a broker gives up on a replica, a member or the lock of a record.
-const TIMEOUT_KEYS: [&str; 7] = [
+const TIMEOUT_KEYS: [&str; 9] = [
     "replica.lag.time.max.ms",
+    "group.streams.session.timeout.ms",
+    "group.streams.max.session.timeout.ms",
     "group.consumer.session.timeout.ms",
     "group.consumer.max.session.timeout.ms",
     "group.share.session.timeout.ms",

@@ -313,10 +313,9 @@ pub const TABLE: &[Tool] = &[
         "org.apache.kafka.tools.streams.StreamsGroupCommand",
         "kafka-streams-groups",
         "",
-        "--bootstrap-server @ --describe --group app",
-        "does not support STREAMS_GROUP_DESCRIBE",
-    )
-    .remark("No: Kafka Streams uses consumer groups here. `UnsupportedVersionException`"),
+        "--bootstrap-server @ --list --state",
+        "STATE",
+    ),
     tool(
         "org.apache.kafka.tools.ConnectPluginPath",
         "connect-plugin-path",

@@ -17,6 +17,8 @@ enumeration! {
         Consumer => "consumer",
         /// Members share partitions: KIP-932.
         Share => "share",
+        /// The server assigns the tasks of Kafka Streams: KIP-1071.
+        Streams => "streams",
     }
 }
 
@@ -31,10 +33,12 @@ enumeration! {
         CompletingRebalance,
         /// All members have their target assignment.
         Stable,
-        /// Consumer: a new target assignment is due.
+        /// Consumer and streams: a new target assignment is due.
         Assigning,
-        /// Consumer: members are moving to the target assignment.
+        /// Consumer and streams: members are moving to the target assignment.
         Reconciling,
+        /// Streams: topics are missing, or have the wrong number of partitions.
+        NotReady,
         /// The group is deleted.
         Dead,
     }

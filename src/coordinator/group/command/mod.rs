@@ -22,6 +22,9 @@ pub use ketcd_protocol::messages::partition_errors::{PartitionError, PartitionEr
 pub use ketcd_protocol::messages::share_group::{
     DescribedShareGroup, DescribedShareMember, ShareGroupHeartbeat,
 };
+use ketcd_protocol::messages::streams_group::{
+    DescribedStreamsGroup, InternalTopic, StreamsGroupHeartbeat, StreamsGroupHeartbeatResponse,
+};
 use ketcd_protocol::records::marker::EndMarker;
 use ketcd_protocol::state_id::StateId;
 pub use visible_topics::VisibleTopics;
@@ -60,6 +63,8 @@ pub enum Command {
     InitializedPartitions(Name),
     AlterStartOffsets(AlterStartOffsets),
     DeleteStartOffsets(DeleteStartOffsets),
+    StreamsHeartbeat(Box<StreamsGroupHeartbeat>),
+    DescribeStreams(Name),
     /// Tells a share group that the share coordinators have carried out its [`StateChange`], or have failed
     /// to. This command has no response of its own.
     StatesChanged(Name, Result<(), ErrorCode>),
@@ -89,6 +94,8 @@ pub enum Response {
     AlterStartOffsets(Result<(), ErrorCode>),
     /// The topics that had start offsets before the deletion.
     DeleteStartOffsets(Result<BTreeSet<TopicId>, ErrorCode>),
+    StreamsHeartbeat(Box<StreamsHeartbeatResult>),
+    DescribeStreams(Box<DescribedStreamsGroup>),
 }
 
 /// Asks for every group of the shard (ListGroups). The caller applies the request's filters.
@@ -107,6 +114,17 @@ pub struct DeleteGroup(pub Name);
 
 /// Asks for the description of one share group (ShareGroupDescribe).
 pub struct DescribeShare(pub Name);
+
+/// Asks for the description of one streams group (StreamsGroupDescribe).
+pub struct DescribeStreams(pub Name);
+
+/// The response to StreamsGroupHeartbeat, and what the caller must do before it sends that response.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct StreamsHeartbeatResult {
+    pub response: StreamsGroupHeartbeatResponse,
+    /// The internal topics that the group waits for. The caller creates them with the rights of the client.
+    pub missing_topics: Arc<[InternalTopic]>,
+}
 
 /// Asks for the partitions for which a share group has state in the share coordinators.
 pub struct InitializedPartitions(pub Name);

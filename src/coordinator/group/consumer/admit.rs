@@ -4,11 +4,13 @@ use ketcd_config::GroupConfig;
 use ketcd_protocol::error::ErrorCode;
 
 use super::ConsumerGroup;
-use super::member::{LEAVE, LEAVE_STATIC, Member, MemberState, Owned};
-use crate::group::command::{ConsumerGroupHeartbeat, ConsumerHeartbeat, Name, Partitions};
+use super::member::{Member, Owned};
+use crate::group::command::{ConsumerGroupHeartbeat, ConsumerHeartbeat, GroupKind, Name, Partitions};
 use crate::group::context::Context;
-use crate::group::heartbeats::{Refused, unknown_member};
+use crate::group::epochs::{LEAVE, LEAVE_STATIC};
+use crate::group::heartbeats::{Refused, check_names, group_is_full, unknown_member};
 use crate::group::regex::TopicPattern;
+use crate::group::static_members::unreleased;
 
 /// An accepted heartbeat.
 #[derive(Debug)]
@@ -21,7 +23,6 @@ pub(super) struct Admitted {
 
 /// Checks that do not depend on the group (Kafka's `throwIfConsumerGroupHeartbeatRequestIsInvalid`).
 pub fn validate(settings: &GroupConfig, request: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
-    let blank = |text: &str| text.trim().is_empty();
     let invalid = |message: &str| Err(Refused::new(ErrorCode::InvalidRequest, message));
     if !settings.consumer_protocol_enabled {
         let error = ErrorCode::UnsupportedVersion;
@@ -29,18 +30,10 @@ pub fn validate(settings: &GroupConfig, request: &ConsumerGroupHeartbeat) -> Res
     }
     // With version 0 the coordinator may assign the id; for later versions the caller generates no fresh id.
     let must_have_id = request.epoch > 0 || request.epoch == LEAVE || request.fresh_member.is_empty();
-    if blank(&request.member) && must_have_id {
+    if request.member.trim().is_empty() && must_have_id {
         return invalid("MemberId can't be empty.");
     }
-    if blank(&request.group) {
-        return invalid("GroupId can't be empty.");
-    }
-    if request.instance.as_deref().is_some_and(blank) {
-        return invalid("InstanceId can't be empty.");
-    }
-    if request.rack.as_deref().is_some_and(blank) {
-        return invalid("RackId can't be empty.");
-    }
+    check_names(&request.group, request.instance.as_deref(), request.rack.as_deref())?;
     if request.epoch == 0 {
         if request.rebalance_timeout_ms == -1 {
             return invalid("RebalanceTimeoutMs must be provided in first request.");
@@ -91,15 +84,16 @@ impl ConsumerGroup {
                     // The owner itself joins again if it lost the response to its first join.
                     let is_free = owner.is_classic() || owner.current.epoch == LEAVE_STATIC;
                     if !is_free && owner.id != *id {
-                        return Err(unreleased(id, instance, owner));
+                        return Err(unreleased(id, instance, &owner.id));
                     }
                     Some(owner)
                 }
-                _ => Some(self.check_instance(id, instance)?),
+                _ => Some(self.known_member(id, Some(instance))?),
             },
         };
-        if let Some(known) = known {
-            check_epoch(known, request)?;
+        if let Some(Member { current, .. }) = known {
+            let reports_only_assigned = || is_subset(request.owned.as_ref(), &current.assigned);
+            current.check_epoch(GroupKind::Consumer, request.epoch, reports_only_assigned)?;
         }
         let matched = self.new_matches(context, heartbeat, known)?;
         Ok(Admitted { member: id.clone(), matched })
@@ -117,36 +111,17 @@ impl ConsumerGroup {
         if self.members.len() < max || self.members.contains_key(member) || is_static_member {
             return Ok(());
         }
-        let message = format!("The consumer group has reached its maximum capacity of {max} members.");
-        Err(Refused::new(ErrorCode::GroupMaxSizeReached, message))
+        Err(group_is_full(GroupKind::Consumer, max))
     }
 
     pub(super) fn static_member(&self, instance: &str) -> Option<&Member> {
-        self.members.get(self.index.statics.get(instance)?)
+        self.members.get(self.index.statics.owner(instance)?)
     }
 
     /// The member of a request, found by its instance id if it has one.
     pub(super) fn known_member(&self, member: &str, instance: Option<&str>) -> Result<&Member, Refused> {
-        match instance {
-            None => self.members.get(member).ok_or_else(|| unknown_member(member, &self.group)),
-            Some(instance) => self.check_instance(member, instance),
-        }
-    }
-
-    /// Checks that the member with this instance id is `member`.
-    pub(super) fn check_instance(&self, member: &str, instance: &str) -> Result<&Member, Refused> {
-        let Some(owner) = self.static_member(instance) else {
-            let message = format!("Instance id {instance} is unknown.");
-            return Err(Refused::new(ErrorCode::UnknownMemberId, message));
-        };
-        if &*owner.id != member {
-            let message = format!(
-                "Static member {member} with instance id {instance} was fenced by member {}.",
-                owner.id
-            );
-            return Err(Refused::new(ErrorCode::FencedInstanceId, message));
-        }
-        Ok(owner)
+        instance.map_or(Ok(()), |instance| self.index.statics.check(member, instance))?;
+        self.members.get(member).ok_or_else(|| unknown_member(member, &self.group))
     }
 
     /// Resolves the request's pattern if no member subscribes to it yet.
@@ -166,44 +141,6 @@ impl ConsumerGroup {
         let matched = compiled.resolve(context.image, &heartbeat.visible);
         matched.map(Some).map_err(|error| invalid(error.to_string()))
     }
-}
-
-fn unreleased(member: &str, instance: &str, owner: &Member) -> Refused {
-    let message = format!(
-        "Static member {member} with instance id {instance} cannot join the group because the instance id is \
-         owned by {} member.",
-        owner.id
-    );
-    Refused::new(ErrorCode::UnreleasedInstanceId, message)
-}
-
-/// The epoch must be the member's present one. The previous one is accepted if the member owns only
-/// partitions assigned to it: it lost the response with the new epoch. Epoch 0 joins again.
-fn check_epoch(member: &Member, request: &ConsumerGroupHeartbeat) -> Result<(), Refused> {
-    let current = &member.current;
-    let fenced = |how: &str| {
-        let message = format!(
-            "The consumer group member has a {how} member epoch ({}) than the one known by the group \
-             coordinator ({}). The member must abandon all its partitions and rejoin.",
-            request.epoch, current.epoch
-        );
-        Err(Refused::new(ErrorCode::FencedMemberEpoch, message))
-    };
-    if request.epoch != 0 && request.epoch > current.epoch {
-        return fenced("greater");
-    }
-    if request.epoch != 0
-        && request.epoch < current.epoch
-        && (request.epoch != current.previous_epoch || !is_subset(request.owned.as_ref(), &current.assigned))
-    {
-        return fenced("smaller");
-    }
-    if current.state == MemberState::Unknown && request.owned.as_ref().is_none_or(|owned| !owned.is_empty()) {
-        let message = "The consumer group member is in a unknown state. The member must abandon all its \
-            partitions and rejoin.";
-        return Err(Refused::new(ErrorCode::FencedMemberEpoch, message));
-    }
-    Ok(())
 }
 
 /// Whether all of `owned` is assigned; false if the member did not send its partitions.

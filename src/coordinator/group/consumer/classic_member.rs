@@ -13,13 +13,14 @@ use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::consumer_protocol::{self, Subscription};
 
 use super::ConsumerGroup;
-use super::member::{Member, MemberState};
+use super::member::Member;
 use super::migrate::{PendingConversion, by_name, by_topic_id};
 use crate::group::classic::{CONSUMER, ClassicGroup};
 use crate::group::command::{
     Heartbeat, JoinGroup, JoinGroupResponse, MemberIdentity, Name, Response, SyncGroup, SyncGroupResponse,
 };
 use crate::group::context::{Context, Ticket};
+use crate::group::epochs::MemberState;
 use crate::group::heartbeats::{Refused, sorted_names};
 use crate::group::rebalances::Reason;
 use crate::group::records::{ClassicMemberValue, ConsumerMemberValue};
@@ -69,7 +70,7 @@ impl ConsumerGroup {
         }
         let known = match &request.instance {
             Some(instance) if has_no_id => self.static_member(instance),
-            Some(instance) => Some(self.check_instance(&id, instance)?),
+            Some(instance) => Some(self.known_member(&id, Some(instance))?),
             None => None,
         };
         let preferred = request.protocols.first().cloned().ok_or(ErrorCode::InconsistentGroupProtocol)?;

@@ -5,13 +5,14 @@ use ketcd_base::info;
 
 use super::ConsumerGroup;
 use super::admit::Admitted;
-use super::member::{LEAVE_STATIC, Member, without_epochs};
+use super::member::{Member, without_epochs};
 use super::migrate::Upgrade;
 use crate::group::classic::ClassicGroup;
 use crate::group::command::{
     ConsumerGroupHeartbeat, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, MemberAssignment, Name,
 };
 use crate::group::context::Context;
+use crate::group::epochs::LEAVE_STATIC;
 use crate::group::heartbeats::{Refused, sorted_names};
 use crate::group::rebalances::Reason;
 use crate::group::records::{ConsumerMemberValue, ConsumerRecord};

@@ -8,13 +8,13 @@ use ketcd_base::types::TopicId;
 use super::member::{Member, Owned};
 use crate::group::command::Name;
 use crate::group::counts::{self, Counts};
+use crate::group::static_members::StaticMembers;
 
 /// The indexes of a group. Adding or removing a member costs O((subscriptions + partitions of the member) log
 /// group).
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(super) struct Index {
-    /// Static members: instance id to member id.
-    pub(super) statics: BTreeMap<Name, Name>,
+    pub(super) statics: StaticMembers,
     /// The owner of each partition: no other member may get it.
     owners: BTreeMap<TopicId, BTreeMap<i32, Name>>,
     /// Subscribed topics: the number of members that subscribe by name, plus one for each pattern that
@@ -34,30 +34,24 @@ pub(super) struct Index {
 
 impl Index {
     pub(super) fn add(&mut self, member: &Member, assignment_epoch: i32) {
-        if let Some(instance) = &member.metadata.instance {
-            self.statics.insert(instance.clone(), member.id.clone());
-        }
+        self.statics.add(member.metadata.instance.as_ref(), &member.id);
         for owned in [&member.current.assigned, &member.current.pending] {
             self.own(owned, &member.id);
         }
         self.classic += usize::from(member.is_classic());
         self.change_counts(member, counts::add);
-        self.settled += usize::from(member.is_reconciled_to(assignment_epoch));
+        self.settled += usize::from(member.current.is_reconciled_to(assignment_epoch));
     }
 
     /// Removes `member` from the indexes. It must be as it was when added.
     pub(super) fn remove(&mut self, member: &Member, assignment_epoch: i32) {
-        if let Some(instance) = &member.metadata.instance
-            && self.statics.get(instance) == Some(&member.id)
-        {
-            self.statics.remove(instance);
-        }
+        self.statics.remove(member.metadata.instance.as_ref(), &member.id);
         for owned in [&member.current.assigned, &member.current.pending] {
             self.disown(owned, &member.id);
         }
         self.classic -= usize::from(member.is_classic());
         self.change_counts(member, counts::remove);
-        self.settled -= usize::from(member.is_reconciled_to(assignment_epoch));
+        self.settled -= usize::from(member.current.is_reconciled_to(assignment_epoch));
     }
 
     /// Calls `change` for each name that `member` is counted under.

@@ -2,28 +2,23 @@
 //! rebalance timeout expired.
 
 use ketcd_base::info;
-use ketcd_base::types::Millis;
 
 use super::ConsumerGroup;
-use super::member::{LEAVE_STATIC, Member, MemberState, Owned};
+use super::member::{Member, Owned};
 use super::migrate::PendingConversion;
 use crate::group::command::Name;
 use crate::group::context::Context;
+use crate::group::epochs::{LEAVE_STATIC, MemberState};
+use crate::group::heartbeats::empty_since_after_load;
 use crate::group::rebalances::Reason;
 use crate::group::records::{ConsumerRecord, Record};
 use crate::group::timers::TimerKey;
-
-/// Minimum time for which a new coordinator keeps the offsets of an empty group.
-const KEPT_AFTER_LOAD_MS: Millis = 3_600_000;
 
 impl ConsumerGroup {
     /// Runs after the shard was loaded: restarts session and rebalance deadlines.
     pub fn loaded(&mut self, context: &mut Context<'_>) {
         self.image_changed();
-        // A new coordinator does not know when the last member left. Offsets must expire although
-        // coordinators change every day.
-        let expired = context.settings.offsets_retention_ms.saturating_sub(KEPT_AFTER_LOAD_MS).max(0);
-        self.empty_since = context.now.wall_ms.saturating_sub(expired);
+        self.empty_since = empty_since_after_load(context);
         for member in self.members.keys() {
             self.arm_session(context, member);
             self.arm_rebalance(context, member);

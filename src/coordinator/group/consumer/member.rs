@@ -6,70 +6,20 @@ use std::collections::BTreeMap;
 use ketcd_base::types::TopicId;
 
 use crate::group::command::{Name, Partitions};
+use crate::group::epochs::{self, MemberState};
 use crate::group::records::{ConsumerMemberValue, CurrentAssignmentValue, OwnedPartitions};
 
-/// Epoch of a heartbeat that leaves the group.
-pub(super) const LEAVE: i32 = -1;
-/// Epoch of a heartbeat with which a static member leaves temporarily, and its epoch until it rejoins.
-pub(super) const LEAVE_STATIC: i32 = -2;
+/// The number of [`MemberState::Stable`] in the records of consumer groups.
+const FIRST_STATE: i8 = 0;
 
 /// Owned partitions, each with the member epoch at which it was assigned: commits with older epochs are
 /// refused.
 pub(super) type Owned = BTreeMap<TopicId, BTreeMap<i32, i32>>;
 
-/// Reconciliation state, with its number in records
-/// (`org.apache.kafka.coordinator.group.modern.MemberState`).
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum MemberState {
-    /// It has all partitions of its target that it can have.
-    Stable,
-    /// It must revoke partitions before it can advance.
-    Unrevoked,
-    /// It waits for partitions that other members have not released yet.
-    Unreleased,
-    /// Written by a later version: the member must join again.
-    Unknown = 127,
-}
-
-impl MemberState {
-    fn from_code(code: i8) -> Self {
-        let known = [Self::Stable, Self::Unrevoked, Self::Unreleased];
-        known.into_iter().find(|state| *state as i8 == code).unwrap_or(Self::Unknown)
-    }
-}
-
-/// The current assignment of a member, as in its record.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub(super) struct Current {
-    pub(super) epoch: i32,
-    /// Its previous epoch: accepted if the response with the new one was lost.
-    pub(super) previous_epoch: i32,
-    /// Its reconciliation state.
-    pub(super) state: MemberState,
-    /// The partitions assigned to it.
-    pub(super) assigned: Owned,
-    /// The partitions that it must revoke, and owns until then.
-    pub(super) pending: Owned,
-}
-
-impl Default for Current {
-    fn default() -> Self {
-        Self {
-            epoch: 0,
-            previous_epoch: -1,
-            state: MemberState::Stable,
-            assigned: Owned::new(),
-            pending: Owned::new(),
-        }
-    }
-}
+/// The partitions that a member owns, and its epoch.
+pub(super) type Current = epochs::Current<Owned>;
 
 impl Current {
-    /// The assignment at `epoch`, which keeps the present epoch as the previous one.
-    pub(super) fn next(&self, epoch: i32, state: MemberState, assigned: Owned, pending: Owned) -> Self {
-        Self { epoch, previous_epoch: self.epoch, state, assigned, pending }
-    }
-
     /// All partitions that it owns: assigned and pending revocation.
     pub(super) fn owned(&self) -> Owned {
         let mut owned = self.assigned.clone();
@@ -84,7 +34,7 @@ impl Current {
         Self {
             epoch: value.epoch,
             previous_epoch: value.previous_epoch,
-            state: MemberState::from_code(value.state),
+            state: MemberState::from_code(value.state, FIRST_STATE),
             assigned: owned_from(&value.assigned, value.epoch),
             pending: owned_from(&value.pending_revocation, value.epoch),
         }
@@ -95,7 +45,7 @@ impl Current {
         CurrentAssignmentValue {
             epoch: self.epoch,
             previous_epoch: self.previous_epoch,
-            state: self.state as i8,
+            state: self.state.code(FIRST_STATE),
             assigned: owned_value(&self.assigned),
             pending_revocation: owned_value(&self.pending),
         }
@@ -125,11 +75,6 @@ impl Member {
     /// Whether it uses the classic protocol.
     pub(super) const fn is_classic(&self) -> bool {
         self.metadata.classic.is_some()
-    }
-
-    /// Whether it has all partitions of the target of `assignment_epoch`.
-    pub(super) fn is_reconciled_to(&self, assignment_epoch: i32) -> bool {
-        self.current.state == MemberState::Stable && self.current.epoch == assignment_epoch
     }
 
     /// The pattern that it subscribes to, if any.

@@ -17,10 +17,11 @@ use ketcd_protocol::error::ErrorCode;
 use ketcd_protocol::messages::consumer_protocol;
 
 use super::ConsumerGroup;
-use super::member::{Current, Member, MemberState, Owned};
+use super::member::{Current, Member, Owned};
 use crate::group::classic::{self, CONSUMER, ClassicGroup};
 use crate::group::command::{GroupState, Name, Partitions, PartitionsByName};
 use crate::group::context::Context;
+use crate::group::epochs::MemberState;
 use crate::group::heartbeats::{Refused, sorted_names};
 use crate::group::rebalances::Reason;
 use crate::group::records::{

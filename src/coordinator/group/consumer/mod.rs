@@ -28,7 +28,6 @@
 
 mod admit;
 mod classic_member;
-mod commit;
 mod describe;
 mod heartbeat;
 mod index;
@@ -49,9 +48,10 @@ use ketcd_base::types::Millis;
 
 pub use self::admit::validate;
 use self::index::Index;
-use self::member::Member;
+use self::member::{Member, Owned};
 use self::migrate::PendingConversion;
-use super::command::{GroupState, Name, Partitions};
+use super::command::{CommitTopic, GroupState, Name, Partitions};
+use super::fencing::{Committer, Fencing};
 use super::offsets::OffsetExpiration;
 use super::rebalances::Rebalances;
 use super::records::RegularExpressionValue;
@@ -120,5 +120,22 @@ impl ConsumerGroup {
     /// Whether a member subscribes to `topic`.
     pub fn reads(&self, topic: &str) -> bool {
         self.index.topics.contains_key(topic)
+    }
+}
+
+impl Fencing for ConsumerGroup {
+    fn has_members(&self) -> bool {
+        !self.members.is_empty()
+    }
+
+    fn committer(&self, member: &str) -> Option<Committer> {
+        let member = self.members.get(member)?;
+        Some(Committer { epoch: member.current.epoch, is_classic: member.is_classic() })
+    }
+
+    fn owned_since(&self, member: &str, topic: &CommitTopic, partition: i32) -> Option<i32> {
+        let current = &self.members.get(member)?.current;
+        let since = |owned: &Owned| owned.get(&topic.id)?.get(&partition).copied();
+        since(&current.assigned).or_else(|| since(&current.pending))
     }
 }

@@ -1,15 +1,5 @@
 //! Moves one member towards its target assignment (Kafka's `CurrentAssignmentBuilder`).
 //!
-//! ```text
-//!                     nothing to give up, all free
-//!            +-------------------------------------------+
-//!            |                                           v
-//!   any --target changed--> Unrevoked --gave it up--> Stable (at the target's epoch)
-//!            |                                           ^
-//!            +-------> Unreleased --others gave it up----+   (at the target's epoch,
-//!                                                             with what is free so far)
-//! ```
-//!
 //! A partition goes to its new owner only when no member has it as assigned or pending revocation (rule G3).
 //! So a member first revokes the partitions that the target takes from it, at its old epoch. It advances to
 //! the target's epoch after it has confirmed the revocation.
@@ -18,8 +8,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use ketcd_base::types::TopicId;
 
-use super::member::{Current, MemberState, Owned};
+use super::member::{Current, Owned};
 use crate::group::command::Partitions;
+use crate::group::epochs::MemberState;
 
 /// The input of a reconciliation step.
 pub(super) struct Reconciliation<'a, F> {

@@ -79,7 +79,8 @@ impl ConsumerGroup {
     fn set_assignment_epoch(&mut self, value: Option<TargetAssignmentEpochValue>) {
         (self.assignment_epoch, self.assigned_at) =
             value.map_or((-1, 0), |value| (value.epoch, value.timestamp));
-        let settled = self.members.values().filter(|member| member.is_reconciled_to(self.assignment_epoch));
+        let settled =
+            self.members.values().filter(|member| member.current.is_reconciled_to(self.assignment_epoch));
         self.index.settled = settled.count();
     }
 

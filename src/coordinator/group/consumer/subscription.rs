@@ -9,7 +9,7 @@ use super::ConsumerGroup;
 use super::member::Member;
 use crate::group::command::{Name, VisibleTopics};
 use crate::group::context::Context;
-use crate::group::rebalances::Reason;
+use crate::group::rebalances::{Reason, member_with_client};
 use crate::group::records::{
     ConsumerGroupValue, ConsumerMemberValue, ConsumerRecord, RegularExpressionValue,
 };
@@ -78,12 +78,8 @@ impl ConsumerGroup {
 
     /// Adds the client id and the host to the id of a present member. That id alone is a random text.
     pub(super) fn with_client(&self, id: &str) -> String {
-        self.members.get(id).map_or_else(
-            || id.to_owned(),
-            |Member { metadata, .. }| {
-                format!("{id} ({}@{})", metadata.client_id, metadata.client_host.trim_start_matches('/'))
-            },
-        )
+        let metadata = self.members.get(id).map(|member| &member.metadata);
+        metadata.map_or_else(|| id.to_owned(), |it| member_with_client(id, &it.client_id, &it.client_host))
     }
 
     /// Hash of the metadata of the subscribed topics.

@@ -89,7 +89,7 @@ impl ConsumerGroup {
         owned: Option<&Partitions>,
     ) -> bool {
         let Some(member) = self.members.get(id) else { return false };
-        if !subscription_changed && member.is_reconciled_to(self.assignment_epoch) {
+        if !subscription_changed && member.current.is_reconciled_to(self.assignment_epoch) {
             return false;
         }
         let subscribed = self.subscribed(context.image, member);

@@ -5,9 +5,10 @@ use ketcd_base::types::Millis;
 use ketcd_config::Range;
 
 use super::ConsumerGroup;
-use super::member::{Member, MemberState};
+use super::member::Member;
 use crate::group::command::{GroupState, Name};
 use crate::group::context::Context;
+use crate::group::epochs::MemberState;
 use crate::group::heartbeats::{assignment_wait_ms, short_interval};
 use crate::group::timers::TimerKey;
 
@@ -82,7 +83,7 @@ impl ConsumerGroup {
     pub(super) fn heartbeat_interval_ms(&self, context: &Context<'_>, member: &Name) -> i32 {
         let interval_ms = self.configured(context, context.settings.consumer_heartbeat_interval_ms);
         let member = self.members.get(member);
-        let settled = member.is_none_or(|member| member.is_reconciled_to(self.assignment_epoch));
+        let settled = member.is_none_or(|member| member.current.is_reconciled_to(self.assignment_epoch));
         if settled && self.epoch == self.assignment_epoch { interval_ms } else { short_interval(interval_ms) }
     }
 

@@ -23,8 +23,8 @@ use self::pending::{GroupPartition, Pending};
 pub use self::table::OffsetKey;
 use self::table::Table;
 use super::command::{
-    EndTransaction, FetchedOffset, FetchedOffsets, MarkerRefusal, Name, OffsetCommit, OffsetDelete,
-    OffsetFetch, OffsetFetchTopic, PartitionError, PartitionErrors,
+    CommitTopic, EndTransaction, FetchedOffset, FetchedOffsets, MarkerRefusal, Name, OffsetCommit,
+    OffsetDelete, OffsetFetch, OffsetFetchTopic, PartitionError, PartitionErrors,
 };
 use super::context::{Context, TransactionPart};
 use super::records::{OffsetCommitValue, Record};
@@ -104,7 +104,7 @@ impl Offsets {
         &mut self,
         context: &mut Context<'_>,
         request: &OffsetCommit,
-        check: impl Fn(TopicId, i32) -> ErrorCode,
+        check: impl Fn(&CommitTopic, i32) -> ErrorCode,
     ) -> PartitionErrors {
         let response = self.write_all(context, request, None, check);
         for topic in &request.topics {
@@ -168,7 +168,7 @@ impl Offsets {
         context: &mut Context<'_>,
         request: &OffsetCommit,
         transaction: Option<Producer>,
-        check: impl Fn(TopicId, i32) -> ErrorCode,
+        check: impl Fn(&CommitTopic, i32) -> ErrorCode,
     ) -> PartitionErrors {
         let commit_timestamp = context.now.wall_ms;
         let expire_timestamp = match request.retention_ms {
@@ -189,7 +189,7 @@ impl Offsets {
                 {
                     ErrorCode::PolicyViolation
                 } else {
-                    check(topic.id, partition.index)
+                    check(topic, partition.index)
                 };
                 errors.push(PartitionError { index: partition.index, error });
                 if error != ErrorCode::None {

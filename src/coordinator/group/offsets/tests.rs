@@ -199,7 +199,9 @@ fn refused_commit_keeps_the_old_offset() {
     let mut world = World::default();
     world.commit("g", "t", &[(0, 5), (1, 5)]);
     let request = commit("g", "t", TopicId::ZERO, &[(0, 9), (1, 9)]);
-    let check = |_, partition| if partition == 0 { ErrorCode::StaleMemberEpoch } else { ErrorCode::None };
+    let check = |_: &CommitTopic, partition| {
+        if partition == 0 { ErrorCode::StaleMemberEpoch } else { ErrorCode::None }
+    };
     let response = world.step(|offsets, context| offsets.commit(context, &request, check));
     assert_eq!(errors_of(&response[0].1), [(0, ErrorCode::StaleMemberEpoch), (1, ErrorCode::None)]);
     assert_eq!((world.committed("g", "t", 0), world.committed("g", "t", 1)), (5, 9));

@@ -8,7 +8,7 @@ use bytes::Bytes;
 use ketcd_protocol::codec::message::Wire;
 use ketcd_protocol::codec::reader::{DecodeError, Reader};
 
-use super::{ConsumerRecord, CurrentAssignmentValue, GroupValue, Record, ShareRecord};
+use super::{ConsumerRecord, CurrentAssignmentValue, GroupValue, Record, ShareRecord, StreamsRecord};
 use crate::group::command::{MemberAssignment, Name};
 use crate::runtime::LogRecord;
 use crate::schema::{decode_value, flexible, key, non_flexible};
@@ -40,6 +40,7 @@ impl LogRecord for Record {
             }
             Self::Consumer { group, record } => record.encode(group),
             Self::Share { group, record } => record.encode(group),
+            Self::Streams { group, record } => record.encode(group),
         }
     }
 
@@ -49,6 +50,10 @@ impl LogRecord for Record {
         if ShareRecord::has_kind(kind) {
             let group = Name::read(key, "group")?;
             return Ok(ShareRecord::decode(kind, key, value)?.map(|record| Self::Share { group, record }));
+        }
+        if StreamsRecord::has_kind(kind) {
+            let group = Name::read(key, "group")?;
+            return Ok(StreamsRecord::decode(kind, key, value)?.map(|record| Self::Streams { group, record }));
         }
         if !matches!(kind, kind::LEGACY_OFFSET_COMMIT..=kind::CURRENT_ASSIGNMENT | kind::REGULAR_EXPRESSION) {
             return Ok(None);

@@ -1,13 +1,15 @@
 //! The records of `__consumer_offsets`, with the fields of Kafka's schemas (`kafka-group-coordinator`,
 //! `common/message/*.json` of 4.3.1).
 //!
-//! A value of `None` is a tombstone. Records of kinds that this broker does not support (streams groups) are
-//! kept by compaction and skipped by replay.
+//! A value of `None` is a tombstone. Records of kinds that this broker does not know are kept by compaction
+//! and skipped by replay.
 //!
-//! Read first: this file; then `codec`, which handles the bytes. `share` has both for share groups.
+//! Read first: this file; then `codec`, which handles the bytes. `share` and `streams` have both for their
+//! kinds of groups.
 
 mod codec;
 mod share;
+mod streams;
 #[cfg(test)]
 mod tests;
 
@@ -17,6 +19,7 @@ use ketcd_protocol::codec::message::message;
 use ketcd_protocol::messages::offsets::OffsetOrigin;
 
 pub use self::share::*;
+pub use self::streams::*;
 use super::command::{Name, Partitions, Protocol};
 
 /// One record: its key and its value.
@@ -40,6 +43,8 @@ pub enum Record {
     Consumer { group: Name, record: ConsumerRecord },
     /// Key types 10 to 15: a part of a share group.
     Share { group: Name, record: ShareRecord },
+    /// Key types 17 and 19 to 23: a part of a streams group.
+    Streams { group: Name, record: StreamsRecord },
 }
 
 /// A part of a consumer group. Without a value it is a tombstone.

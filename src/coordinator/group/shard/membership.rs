@@ -5,7 +5,7 @@ use ketcd_protocol::error::ErrorCode;
 use super::{Group, GroupShard};
 use crate::group::classic::{ClassicGroup, join_error, protocols_bytes};
 use crate::group::command::{
-    ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, JoinGroup, JoinGroupResponse, LeaveGroup,
+    ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, GroupState, JoinGroup, JoinGroupResponse, LeaveGroup,
     LeaveGroupResponse, MemberResponse, Name, Response,
 };
 use crate::group::consumer::{ConsumerGroup, validate};
@@ -32,7 +32,22 @@ impl GroupShard {
                 group.join(context, request, ticket);
                 return self.settle(context, &name);
             }
-            Some(Group::Share(_)) => (ErrorCode::InconsistentGroupProtocol, request.member),
+            Some(Group::Streams(group)) if group.state() == GroupState::Empty && is_first_join(&request) => {
+                group.write_tombstones(context);
+                let mut classic = ClassicGroup::new(name.clone(), context.now);
+                classic.rebalances = std::mem::take(&mut group.rebalances);
+                classic.join(context, request, ticket);
+                self.groups.insert(name, Group::Classic(classic));
+                return;
+            }
+            Some(Group::Streams(group))
+                if group.state() == GroupState::Empty && !request.member.is_empty() =>
+            {
+                (ErrorCode::UnknownMemberId, request.member)
+            }
+            Some(Group::Share(_) | Group::Streams(_)) => {
+                (ErrorCode::InconsistentGroupProtocol, request.member)
+            }
             None if request.member.is_empty() => {
                 let mut new = ClassicGroup::new(name.clone(), context.now);
                 new.join(context, request, ticket);
@@ -50,7 +65,9 @@ impl GroupShard {
         let errors = match self.groups.get_mut(&request.group) {
             Some(Group::Classic(group)) => group.leave(context, &request.members),
             Some(Group::Consumer(group)) => group.leave(context, &request.members),
-            Some(Group::Share(_)) | None => vec![ErrorCode::UnknownMemberId; request.members.len()],
+            Some(Group::Share(_) | Group::Streams(_)) | None => {
+                vec![ErrorCode::UnknownMemberId; request.members.len()]
+            }
         };
         self.settle(context, &request.group);
         let members = request.members.iter().zip(errors).map(|(leaver, error)| MemberResponse {
@@ -93,7 +110,9 @@ impl GroupShard {
         let (group, response) = match self.groups.get_mut(name) {
             Some(Group::Consumer(group)) if leaves => return group.leave_heartbeat(context, request),
             Some(Group::Consumer(group)) => return group.heartbeat(context, heartbeat),
-            Some(Group::Share(_)) => return not_found(format!("Group {name} is not a consumer group.")),
+            Some(Group::Share(_) | Group::Streams(_)) => {
+                return not_found(format!("Group {name} is not a consumer group."));
+            }
             Some(Group::Classic(_)) if leaves => {
                 return not_found(format!("Group {name} is not a consumer group."));
             }
@@ -121,6 +140,11 @@ impl GroupShard {
             self.groups.insert(name.clone(), Group::Classic(classic));
         }
     }
+}
+
+/// Whether a group without members accepts this join.
+fn is_first_join(request: &JoinGroup) -> bool {
+    request.member.is_empty() && !request.protocol_type.is_empty() && !request.protocols.is_empty()
 }
 
 /// Whether a member id is too long for the key of a record. `protocol::guard` refuses such strings, but an id

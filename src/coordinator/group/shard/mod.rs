@@ -3,6 +3,7 @@
 mod membership;
 mod offset_requests;
 mod share_requests;
+mod streams_requests;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -11,6 +12,7 @@ use ketcd_base::types::{Millis, Producer, ProducerId, TopicId};
 use ketcd_config::GroupConfig;
 use ketcd_metadata::image::ClusterImage;
 use ketcd_protocol::error::ErrorCode;
+use ketcd_protocol::messages::streams_group::{DescribedStreamsGroup, StreamsGroupHeartbeat};
 use ketcd_protocol::records::marker::EndMarker;
 
 pub use self::offset_requests::OffsetMove;
@@ -18,20 +20,23 @@ use super::classic::{CONSUMER, ClassicGroup};
 use super::command::description::{classic_group_not_found, consumer_group_not_found, share_group_refused};
 use super::command::{
     AlterStartOffsets, Command, ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, DeleteGroup,
-    DeleteStartOffsets, DescribeClassic, DescribeConsumer, DescribeShare, DescribedConsumerGroup,
-    DescribedGroup, DescribedShareGroup, EndTransaction, FetchedGroup, GroupKind, GroupState, Heartbeat,
-    InitializedPartitions, JoinGroup, JoinGroupResponse, LeaveGroup, LeaveGroupResponse, List, ListedGroup,
-    MarkerRefusal, Name, OffsetCommit, OffsetDelete, OffsetDeleteResponse, OffsetFetch, PartitionErrors,
-    Partitions, Response, ShareGroupHeartbeat, StateChange, StoredStates, SyncGroup, SyncGroupResponse,
-    TransactionOffsetCommit, TransactionOffsetCommitResult,
+    DeleteStartOffsets, DescribeClassic, DescribeConsumer, DescribeShare, DescribeStreams,
+    DescribedConsumerGroup, DescribedGroup, DescribedShareGroup, EndTransaction, FetchedGroup, GroupKind,
+    GroupState, Heartbeat, InitializedPartitions, JoinGroup, JoinGroupResponse, LeaveGroup,
+    LeaveGroupResponse, List, ListedGroup, MarkerRefusal, Name, OffsetCommit, OffsetDelete,
+    OffsetDeleteResponse, OffsetFetch, PartitionErrors, Partitions, Response, ShareGroupHeartbeat,
+    StateChange, StoredStates, StreamsHeartbeatResult, SyncGroup, SyncGroupResponse, TransactionOffsetCommit,
+    TransactionOffsetCommitResult,
 };
 use super::consumer::ConsumerGroup;
 use super::context::{Context, Ticket};
+use super::fencing::Fencing;
 use super::heartbeats::Refused;
 use super::offsets::{Offsets, STEP_TOMBSTONES_MAX};
 use super::rebalances::Rebalances;
 use super::records::{ConsumerRecord, Record};
 use super::share::ShareGroup;
+use super::streams::StreamsGroup;
 use super::timers::TimerKey;
 use crate::runtime::{Shard, ask};
 
@@ -46,6 +51,8 @@ pub enum Group {
     Consumer(ConsumerGroup),
     /// Members share partitions (KIP-932).
     Share(ShareGroup),
+    /// The server assigns the tasks of Kafka Streams (KIP-1071).
+    Streams(Box<StreamsGroup>),
 }
 
 /// The same call for all kinds of groups.
@@ -55,6 +62,7 @@ macro_rules! any_kind {
             Group::Classic($group) => $call,
             Group::Consumer($group) => $call,
             Group::Share($group) => $call,
+            Group::Streams($group) => $call,
         }
     };
 }
@@ -67,6 +75,9 @@ const SOON_MS: Millis = 1;
 #[derive(Debug, Default)]
 pub struct GroupShard {
     groups: BTreeMap<Name, Group>,
+    /// Streams groups that a group of another kind has replaced in the log without their tombstones, because
+    /// a broker without streams groups wrote it. They are only here until those tombstones are written.
+    replaced: BTreeMap<Name, Box<StreamsGroup>>,
     offsets: Offsets,
     /// The image of the last call of `image_changed`.
     seen: Option<ClusterImage>,
@@ -93,6 +104,8 @@ ask! {
     InitializedPartitions => InitializedPartitions.0 -> StoredStates;
     AlterStartOffsets => AlterStartOffsets -> Result<(), ErrorCode>;
     DeleteStartOffsets => DeleteStartOffsets -> Result<BTreeSet<TopicId>, ErrorCode>;
+    Box<StreamsGroupHeartbeat> => StreamsHeartbeat -> Box<StreamsHeartbeatResult>;
+    DescribeStreams => DescribeStreams.0 -> Box<DescribedStreamsGroup>;
 }
 
 impl Shard for GroupShard {
@@ -110,6 +123,7 @@ impl Shard for GroupShard {
             // A member that joins or leaves.
             Command::ConsumerHeartbeat(heartbeat) => heartbeat.request.epoch <= 0,
             Command::ShareHeartbeat(heartbeat) => heartbeat.epoch <= 0,
+            Command::StreamsHeartbeat(heartbeat) => heartbeat.epoch <= 0,
             Command::Join(_)
             | Command::Leave(_)
             | Command::CommitOffsets(_)
@@ -126,6 +140,7 @@ impl Shard for GroupShard {
             | Command::DescribeClassic(_)
             | Command::DescribeConsumer(_)
             | Command::DescribeShare(_)
+            | Command::DescribeStreams(_)
             | Command::InitializedPartitions(_) => false,
         }
     }
@@ -136,7 +151,7 @@ impl Shard for GroupShard {
                 self.offsets.replay(&group, &topic, partition, value, transaction);
             }
             Record::Group { group, value: Some(value) } => {
-                self.groups.insert(group.clone(), Group::Classic(ClassicGroup::replayed(group, value)));
+                self.replace(group.clone(), Group::Classic(ClassicGroup::replayed(group, value)));
             }
             Record::Group { group, value: None } => {
                 if matches!(self.groups.get(&group), Some(Group::Classic(_))) {
@@ -144,6 +159,7 @@ impl Shard for GroupShard {
                 }
             }
             Record::Share { group, record } => self.replay_share(group, record),
+            Record::Streams { group, record } => self.replay_streams(group, record),
             Record::Consumer { group: name, record } => match self.groups.get_mut(&name) {
                 Some(Group::Consumer(_)) if record == ConsumerRecord::Group(None) => {
                     self.groups.remove(&name);
@@ -153,7 +169,7 @@ impl Shard for GroupShard {
                 _ if record.is_tombstone() => {}
                 _ => {
                     let group = ConsumerGroup::replayed(name.clone(), &record);
-                    self.groups.insert(name, Group::Consumer(group));
+                    self.replace(name, Group::Consumer(group));
                 }
             },
         }
@@ -180,7 +196,7 @@ impl Shard for GroupShard {
             Command::Sync(request) => match self.groups.get_mut(&request.group) {
                 Some(Group::Classic(group)) => return group.sync(context, request, ticket),
                 Some(Group::Consumer(group)) => Response::Sync(group.sync(context, request)),
-                Some(Group::Share(_)) | None => {
+                Some(Group::Share(_) | Group::Streams(_)) | None => {
                     Response::Sync(SyncGroupResponse::with_error(ErrorCode::UnknownMemberId))
                 }
             },
@@ -188,7 +204,7 @@ impl Shard for GroupShard {
                 let checked = match self.groups.get_mut(&request.group) {
                     Some(Group::Classic(group)) => group.heartbeat(context, &request),
                     Some(Group::Consumer(group)) => group.heartbeat_classic(context, &request),
-                    Some(Group::Share(_)) | None => Err(ErrorCode::UnknownMemberId),
+                    Some(Group::Share(_) | Group::Streams(_)) | None => Err(ErrorCode::UnknownMemberId),
                 };
                 Response::Heartbeat(checked.err().unwrap_or_default())
             }
@@ -246,6 +262,12 @@ impl Shard for GroupShard {
                     Err(error) => Response::DeleteStartOffsets(Err(error)),
                 }
             }
+            Command::StreamsHeartbeat(request) => {
+                Response::StreamsHeartbeat(Box::new(self.streams_heartbeat(context, &request)))
+            }
+            Command::DescribeStreams(name) => {
+                Response::DescribeStreams(Box::new(self.describe_streams(context, name)))
+            }
             Command::StatesChanged(name, done) => return self.states_changed(context, &name, done),
         };
         context.respond(ticket, response);
@@ -265,7 +287,9 @@ impl Shard for GroupShard {
             | TimerKey::ConsumerRebalance(name, _)
             | TimerKey::Assignment(name)
             | TimerKey::ConsumerClassic(name, _)
-            | TimerKey::ShareSession(name, _) => {
+            | TimerKey::ShareSession(name, _)
+            | TimerKey::StreamsSession(name, _)
+            | TimerKey::StreamsRebalance(name, _) => {
                 if let Some(group) = self.groups.get_mut(name) {
                     any_kind!(group, group => group.on_timer(context, &timer));
                 }
@@ -276,6 +300,11 @@ impl Shard for GroupShard {
 
     /// Topics may have been created, grown or deleted.
     fn image_changed(&mut self, context: &mut Context<'_>) {
+        // This is the first step after a load that may write records.
+        for group in std::mem::take(&mut self.replaced).into_values() {
+            group.write_tombstones(context);
+        }
+
         let seen = self.seen.replace(context.image.clone());
         let has_lost_topics = seen.is_none_or(|seen| context.image.has_lost_topics(&seen));
         if has_lost_topics && self.offsets.forget_deleted_topics(context) {
@@ -285,6 +314,7 @@ impl Shard for GroupShard {
             match group {
                 Group::Classic(_) => {}
                 Group::Consumer(group) => group.image_changed(),
+                Group::Streams(group) => group.image_changed(),
                 Group::Share(group) => {
                     group.image_changed();
                     if has_lost_topics {
@@ -328,6 +358,13 @@ impl GroupShard {
         &self.offsets
     }
 
+    /// Adds a group that a record of the log begins.
+    fn replace(&mut self, name: Name, group: Group) {
+        if let Some(Group::Streams(replaced)) = self.groups.insert(name.clone(), group) {
+            self.replaced.insert(name, replaced);
+        }
+    }
+
     fn delete_group(&mut self, context: &mut Context<'_>, name: &Name) -> ErrorCode {
         let Some(group) = self.groups.get_mut(name) else { return ErrorCode::GroupIdNotFound };
         if group.state() != GroupState::Empty {
@@ -349,6 +386,7 @@ impl GroupShard {
             let offset_expiration = match group {
                 Group::Classic(group) => group.offset_expiration(),
                 Group::Consumer(group) => group.offset_expiration(),
+                Group::Streams(group) => group.offset_expiration(),
                 Group::Share(_) => continue,
             };
             let none_left = self.offsets.expire(context, name, offset_expiration, |topic| group.reads(topic));
@@ -375,6 +413,7 @@ impl Group {
             Self::Classic(group) => (group.protocol_type(), GroupKind::Classic),
             Self::Consumer(_) => (CONSUMER.into(), GroupKind::Consumer),
             Self::Share(_) => (GroupKind::Share.name().into(), GroupKind::Share),
+            Self::Streams(_) => (GroupKind::Streams.name().into(), GroupKind::Streams),
         };
         ListedGroup { group: name.clone(), protocol_type, state: self.state(), kind }
     }
@@ -386,6 +425,15 @@ impl Group {
     /// Whether a member subscribes to `topic`, so that its offsets are in use.
     pub fn reads(&self, topic: &str) -> bool {
         any_kind!(self, group => group.reads(topic))
+    }
+
+    /// The checks of its commits, if its members have epochs of their own.
+    fn fencing(&self) -> Option<&dyn Fencing> {
+        match self {
+            Self::Consumer(group) => Some(group),
+            Self::Streams(group) => Some(&**group),
+            Self::Classic(_) | Self::Share(_) => None,
+        }
     }
 }
 

@@ -48,8 +48,9 @@ impl GroupShard {
         let checked = match self.groups.get_mut(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
             Some(Group::Classic(group)) => group.check_commit(context, request),
-            Some(Group::Consumer(group)) => group.check_commit(request),
-            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
+            Some(group) => {
+                group.fencing().map_or(Err(ErrorCode::GroupIdNotFound), |it| it.check_commit(request))
+            }
             None if request.generation < 0 => Ok(()),
             None if request.knows_stale_epoch => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
@@ -57,10 +58,9 @@ impl GroupShard {
         if let Err(code) = checked {
             return refused(request, code);
         }
-        let group = self.groups.get(&request.group);
-        let response = self.offsets.commit(context, request, |topic, partition| match group {
-            Some(Group::Consumer(group)) => group.check_partition(request, topic, partition),
-            _ => ErrorCode::None,
+        let fencing = self.groups.get(&request.group).and_then(Group::fencing);
+        let response = self.offsets.commit(context, request, |topic, partition| {
+            fencing.map_or(ErrorCode::None, |group| group.check_partition(request, topic, partition))
         });
         self.add_group_of_offsets(context, &request.group);
         response
@@ -95,8 +95,9 @@ impl GroupShard {
         match self.groups.get(&request.group) {
             _ if is_too_large(context, request) => Err(ErrorCode::InvalidCommitOffsetSize),
             Some(Group::Classic(group)) => group.check_commit_in_transaction(request),
-            Some(Group::Consumer(group)) => group.check_commit_in_transaction(request),
-            Some(Group::Share(_)) => Err(ErrorCode::GroupIdNotFound),
+            Some(group) => {
+                group.fencing().ok_or(ErrorCode::GroupIdNotFound)?.check_commit_in_transaction(request)
+            }
             None if request.generation < 0 => Ok(()),
             None if request.knows_stale_epoch => Err(ErrorCode::GroupIdNotFound),
             None => Err(ErrorCode::IllegalGeneration),
@@ -113,10 +114,8 @@ impl GroupShard {
     /// An unknown group has no offsets. That is no error, whichever member the request contains
     /// (`OffsetMetadataManager.fetchOffsets`). A classic group ignores the member too.
     pub(super) fn fetch_offsets(&self, context: &Context<'_>, request: &OffsetFetch) -> FetchedGroup {
-        let error = match self.groups.get(&request.group) {
-            Some(Group::Consumer(group)) => group.check_fetch(request),
-            Some(Group::Classic(_) | Group::Share(_)) | None => ErrorCode::None,
-        };
+        let fencing = self.groups.get(&request.group).and_then(Group::fencing);
+        let error = fencing.map_or(ErrorCode::None, |group| group.check_fetch(request));
         let fetched = || self.offsets.fetch(context.image, request);
         let mut topics = if error == ErrorCode::None { fetched() } else { Vec::new() };
         if request.wants_origins {
@@ -130,7 +129,7 @@ impl GroupShard {
         context: &mut Context<'_>,
         request: &OffsetDelete,
     ) -> OffsetDeleteResponse {
-        let Some(group @ (Group::Classic(_) | Group::Consumer(_))) = self.groups.get(&request.group) else {
+        let Some(group) = self.groups.get(&request.group).filter(|it| !matches!(it, Group::Share(_))) else {
             return OffsetDeleteResponse::with_error(ErrorCode::GroupIdNotFound);
         };
         if let Group::Classic(classic) = group

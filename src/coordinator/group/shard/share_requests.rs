@@ -72,7 +72,7 @@ impl GroupShard {
             Err(_) => {
                 let mut group = ShareGroup::new(name.clone());
                 group.apply(record);
-                self.groups.insert(name, Group::Share(group));
+                self.replace(name, Group::Share(group));
             }
         }
     }

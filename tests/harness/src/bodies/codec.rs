@@ -24,6 +24,7 @@ use ketcd::protocol::messages::share_state::{
     DeleteShareGroupState, InitializeShareGroupState, ReadShareGroupState, ReadShareGroupStateSummary,
     WriteShareGroupState,
 };
+use ketcd::protocol::messages::streams_group::{StreamsGroupDescribe, StreamsGroupHeartbeat};
 use ketcd::protocol::messages::transactions::{
     AddOffsetsToTxn, AddPartitionsToTxn, DescribeTransactions, EndTxn, InitProducerId, TxnOffsetCommit,
     WriteTxnMarkers,
@@ -64,22 +65,38 @@ const fn declared<Ours: Request + PartialEq + Debug, Theirs: Request>() -> Codec
     Codec {
         key: Ours::KEY,
         round_trip: |version, body| {
-            let ours =
-                Ours::decode(&mut body.clone(), version).map_err(|error| format!("decode: {error}"))?;
-            // Unknown tags are not kept.
-            let mut encoded = BytesMut::new();
-            ours.encode(&mut encoded, version).map_err(|error| format!("encode: {error}"))?;
-            let mut encoded = encoded.freeze();
             if version > Theirs::VERSIONS.max {
-                assert_eq!(Ours::decode(&mut encoded, version).unwrap(), ours);
-                return Ok(RoundTrip { left: 0, encoded: body.to_vec() });
+                return own_round_trip::<Ours>(version, body);
             }
+            let (_, encoded) = decoded_and_encoded::<Ours>(version, body)?;
             let theirs = round_trip_of::<Theirs>(version, &encoded)?;
             assert_eq!((theirs.left, &theirs.encoded[..]), (0, &encoded[..]));
             round_trip_of::<Theirs>(version, body)
         },
         decode: decode_of::<Ours>,
     }
+}
+
+/// A request that the crate lacks.
+const fn only_ours<Ours: Request + PartialEq + Debug>() -> Codec {
+    Codec { key: Ours::KEY, round_trip: own_round_trip::<Ours>, decode: decode_of::<Ours> }
+}
+
+/// Compares the decoded requests, because ketcd keeps neither unknown tags nor the order of sets.
+fn own_round_trip<Ours: Request + PartialEq + Debug>(
+    version: i16,
+    body: &Bytes,
+) -> Result<RoundTrip, String> {
+    let (ours, mut encoded) = decoded_and_encoded::<Ours>(version, body)?;
+    assert_eq!(Ours::decode(&mut encoded, version).unwrap(), ours);
+    Ok(RoundTrip { left: 0, encoded: body.to_vec() })
+}
+
+fn decoded_and_encoded<R: Request>(version: i16, body: &Bytes) -> Result<(R, Bytes), String> {
+    let request = R::decode(&mut body.clone(), version).map_err(|error| format!("decode: {error}"))?;
+    let mut encoded = BytesMut::new();
+    request.encode(&mut encoded, version).map_err(|error| format!("encode: {error}"))?;
+    Ok((request, encoded.freeze()))
 }
 
 fn of(key: i16) -> &'static Codec {
@@ -236,6 +253,8 @@ static CODECS: &[Codec] = &[
     declared::<WriteShareGroupState, m::WriteShareGroupStateRequest>(),
     declared::<DeleteShareGroupState, m::DeleteShareGroupStateRequest>(),
     declared::<ReadShareGroupStateSummary, m::ReadShareGroupStateSummaryRequest>(),
+    only_ours::<StreamsGroupHeartbeat>(),
+    only_ours::<StreamsGroupDescribe>(),
     declared::<DescribeShareGroupOffsets, m::DescribeShareGroupOffsetsRequest>(),
     declared::<AlterShareGroupOffsets, m::AlterShareGroupOffsetsRequest>(),
     declared::<DeleteShareGroupOffsets, m::DeleteShareGroupOffsetsRequest>(),

@@ -2,6 +2,8 @@
 
 pub mod classic;
 pub mod consumer;
+mod heartbeats;
+pub mod streams;
 
 use std::time::Duration;
 

@@ -244,7 +244,7 @@ async fn group_configuration_overrides_broker_defaults_within_broker_limits() {
         (row.value.as_ref().unwrap().to_string(), row.config_source)
     };
     let described = configs(&mut peer, &group).await;
-    assert_eq!((described.error_code, described.configs.len()), (0, 16));
+    assert_eq!((described.error_code, described.configs.len()), (0, 22));
     assert_eq!(value_of(&described, "consumer.heartbeat.interval.ms"), ("5000".to_owned(), 5));
     assert_eq!(value_of(&described, "consumer.session.timeout.ms"), ("45000".to_owned(), 5));
 

@@ -4,6 +4,7 @@
 mod consumer;
 mod hostile;
 mod offsets;
+mod streams;
 
 use harness::client::{connect, text};
 use harness::{eventually, in_time};

@@ -26,6 +26,7 @@ use ketcd::protocol::messages::classic_group::DeleteGroups;
 use ketcd::protocol::messages::list_offsets::ListOffsetsRequest;
 use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::messages::offsets::{OffsetCommit, OffsetFetchRequest};
+use ketcd::protocol::messages::streams_group::{StreamsGroupDescribe, StreamsGroupHeartbeat};
 use ketcd::protocol::records::BatchBuilder;
 use ketcd::types::TopicId;
 use uuid::Uuid;
@@ -135,16 +136,18 @@ async fn every_api_returns_its_error_code_for_missing_topic_at_every_version() {
                 | "ListPartitionReassignments"
                 | "DescribeCluster"
                 | "ListConfigResources" => &[0],
-                // OffsetFetch returns offset -1; ConsumerGroupHeartbeat accepts topics that do not exist yet.
+                // OffsetFetch returns offset -1; heartbeats accept topics that do not exist yet.
                 "OffsetCommit" | "OffsetFetch" if version >= 10 => &[100],
-                "OffsetFetch" | "ConsumerGroupHeartbeat" => &[0],
+                "OffsetFetch" | "ConsumerGroupHeartbeat" | "StreamsGroupHeartbeat" => &[0],
                 "JoinGroup" if version >= 4 => &[MEMBER_ID_REQUIRED],
                 "JoinGroup" => &[0],
                 "Heartbeat" | "LeaveGroup" | "SyncGroup" => &[UNKNOWN_MEMBER_ID],
                 "DescribeGroups" if version < 6 => &[0],
-                "DescribeGroups" | "DeleteGroups" | "OffsetDelete" | "ConsumerGroupDescribe" => {
-                    &[GROUP_ID_NOT_FOUND]
-                }
+                "DescribeGroups"
+                | "DeleteGroups"
+                | "OffsetDelete"
+                | "ConsumerGroupDescribe"
+                | "StreamsGroupDescribe" => &[GROUP_ID_NOT_FOUND],
                 "Produce" | "Fetch" if version >= 13 => &[100],
                 "Metadata" | "CreateTopics" => &[17],
                 api if sample::security::APIS.contains(&api) => &[security::expected(endpoint.key)],
@@ -227,6 +230,8 @@ pub fn error_code(key: i16, version: i16, response: Bytes) -> i16 {
         "UnregisterBroker" => body::<UnregisterBrokerRequest>(v, 5, response).error_code,
         "ConsumerGroupHeartbeat" => body::<ConsumerGroupHeartbeatRequest>(v, 5, response).error_code,
         "ConsumerGroupDescribe" => body::<ConsumerGroupDescribeRequest>(v, 5, response).groups[0].error_code,
+        "StreamsGroupHeartbeat" => body::<StreamsGroupHeartbeat>(v, 5, response).error.code(),
+        "StreamsGroupDescribe" => body::<StreamsGroupDescribe>(v, 5, response).groups[0].error.code(),
         "ListConfigResources" => body::<ListConfigResourcesRequest>(v, 5, response).error_code,
         "DescribeTopicPartitions" => {
             body::<DescribeTopicPartitionsRequest>(v, 5, response).topics[0].error_code
@@ -251,7 +256,9 @@ fn check(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
         | "DeleteGroups"
         | "OffsetDelete"
         | "ConsumerGroupHeartbeat"
-        | "ConsumerGroupDescribe" => check_groups(key, v, id, response, subject),
+        | "ConsumerGroupDescribe"
+        | "StreamsGroupHeartbeat"
+        | "StreamsGroupDescribe" => check_groups(key, v, id, response, subject),
         api if sample::share::APIS.contains(&api) => {
             assert_eq!(share::error(key, v, id, response), share::expected(key, true), "api {key} v{v}")
         }
@@ -527,6 +534,17 @@ fn check_groups(key: i16, v: i16, id: i32, response: Bytes, subject: &Subject) {
             let group = &response.groups[0];
             assert_eq!((group.group_id.as_str(), group.error_code), (name, GROUP_ID_NOT_FOUND));
             assert!(group.error_message.is_some());
+        }
+        "StreamsGroupHeartbeat" => {
+            let response = body::<StreamsGroupHeartbeat>(v, id, response);
+            assert!(
+                response.error.is_none() && response.epoch > 0 && response.active.is_some(),
+                "{response:?}"
+            );
+        }
+        "StreamsGroupDescribe" => {
+            let group = &body::<StreamsGroupDescribe>(v, id, response).groups[0];
+            assert_eq!((&*group.group, group.error.code()), (name, GROUP_ID_NOT_FOUND));
         }
         other => panic!("api {other} is not about groups"),
     }

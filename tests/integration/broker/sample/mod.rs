@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use bytes::Bytes;
 use harness::client::{batch, named, text};
+use harness::groups::streams;
 use ketcd::client::messages::alter_configs_request::{
     AlterConfigsResource as WholeResource, AlterableConfig as WholeConfig,
 };
@@ -55,6 +56,7 @@ use ketcd::protocol::messages::log_dirs::DescribeLogDirsRequest;
 use ketcd::protocol::messages::offsets::{
     CommitPartition, CommitTopic, OffsetCommit, OffsetFetch, OffsetFetchRequest, OffsetFetchTopic,
 };
+use ketcd::protocol::messages::streams_group::{StreamsGroupDescribe, StreamsGroupHeartbeat};
 use ketcd::types::TopicId;
 
 use crate::broker::fixture::{LONG_MS, Topic, fresh_name};
@@ -117,6 +119,8 @@ pub fn frame(key: i16, version: i16, correlation_id: i32, subject: &Subject) -> 
         "UnregisterBroker" => maker.frame(&maker.unregister_broker()),
         "ConsumerGroupHeartbeat" => maker.frame(&maker.consumer_group_heartbeat()),
         "ConsumerGroupDescribe" => maker.frame(&maker.consumer_group_describe()),
+        "StreamsGroupHeartbeat" => maker.frame(&maker.streams_group_heartbeat()),
+        "StreamsGroupDescribe" => maker.frame(&maker.streams_group_describe()),
         "ListConfigResources" => maker.frame(&maker.list_config_resources()),
         "DescribeTopicPartitions" => maker.frame(&maker.describe_topic_partitions()),
         other => panic!("the broker serves api {other}, but there is no sample request: add one"),
@@ -510,6 +514,20 @@ impl RequestBuilder<'_> {
         ConsumerGroupDescribeRequest::default()
             .with_group_ids(vec![self.group()])
             .with_include_authorized_operations(true)
+    }
+
+    fn streams_group_heartbeat(&self) -> StreamsGroupHeartbeat {
+        let join = streams::Member::new(&self.joined_group().0, streams::reading(self.name())).next;
+        if self.subject.changes { join } else { StreamsGroupHeartbeat { epoch: 7, topology: None, ..join } }
+    }
+
+    fn streams_group_describe(&self) -> StreamsGroupDescribe {
+        let groups = vec![self.group().as_str().into()];
+        StreamsGroupDescribe {
+            groups,
+            include_authorized_operations: true,
+            include_topology_description: true,
+        }
     }
 
     fn list_config_resources(&self) -> ListConfigResourcesRequest {

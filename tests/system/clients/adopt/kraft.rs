@@ -9,9 +9,12 @@ use harness::{Broker, Ports, Weight, directory, program, skip};
 use serde_json::Value;
 use tempfile::TempDir;
 
+use crate::clients::family::Family::Java;
 use crate::clients::family::{missing_kafka_or_python, python};
 use crate::clients::kafka_tools::Tools;
 use crate::clients::share::{SHARE_GROUPS, has_row};
+use crate::clients::transactions::streams::{Instance, Numbers};
+use crate::clients::transactions::streams_group::until_settled;
 
 const DEFAULT_RETENTION: &str = "--kafka-default-retention";
 
@@ -302,6 +305,45 @@ fn kafka_cluster_of_three_brokers_moves_to_ketcd_and_back() {
         Some(why) => skip(&why),
         None => moves_to_ketcd_and_back(3, &["log", "log-2"]),
     }
+}
+
+#[test]
+fn application_with_a_streams_group_goes_on_in_ketcd_and_in_kafka_again() {
+    if let Some(why) = missing_kafka_or_python().or_else(|| Java.missing()) {
+        return skip(&why);
+    }
+    let _permit = Weight::Heavy.take();
+    let mut kafka = Kafka::start(vec![directory()], &["log"]);
+    let mut numbers = Numbers::create(kafka.first().bootstrap());
+    let instance = Instance::start(kafka.first().bootstrap(), "streams");
+    let mut in_kafka = Value::Null;
+    numbers.count(200, || in_kafka = until_settled(kafka.first(), "streams", 2));
+    assert!(
+        kafka.first().run(&["group", "lag"]).ok().contains("digits"),
+        "the commands know Kafka's streams groups"
+    );
+    // The members are still in the group when it is adopted.
+    drop(instance);
+    kafka.stop();
+
+    let data = directory();
+    ketcd_does(&["adopt", "--yes", DEFAULT_RETENTION, "--data"], &[data.path(), kafka.log_dirs()[0]]);
+    let mut adopted = Broker::dev(data.path(), &SETTINGS).started();
+    assert_eq!(until_settled(&adopted, "streams", 2)["members"], in_kafka["members"]);
+    numbers.move_to(adopted.bootstrap());
+    let instance = Instance::start(adopted.bootstrap(), "streams");
+    numbers.count(200, || ());
+    instance.stop();
+    assert!(adopted.stop().success());
+
+    let back = Kafka::start(moved_back(data.path(), 1), &["log"]);
+    let tools = Tools::on(back.first().bootstrap()).expect("installed");
+    tools.run("FeatureCommand", &["--bootstrap-server", "@", "upgrade", "--release-version", "4.2"]);
+    until_settled(back.first(), "streams", 0);
+    numbers.move_to(back.first().bootstrap());
+    let instance = Instance::start(back.first().bootstrap(), "streams");
+    numbers.count(200, || ());
+    instance.stop();
 }
 
 #[test]

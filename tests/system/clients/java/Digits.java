@@ -19,6 +19,7 @@ import org.apache.kafka.streams.state.Stores;
 /**
  * Kafka Streams' word count with exactly-once processing. The words are the digits of the numbers in `topic`. Each new
  * count of digit `d` is written to partition `d` of `to`, so that partition contains 1, 2, 3, ...
+ * `settings` adds to the application's configuration.
  */
 class Digits {
     final KafkaStreams streams;
@@ -46,6 +47,7 @@ class Digits {
         config.put(StreamsConfig.producerPrefix("transaction.timeout.ms"), 60_000);
         // Every count is written, not only the last one before a commit.
         config.put(StreamsConfig.STATESTORE_CACHE_MAX_BYTES_CONFIG, 0);
+        c.path("settings").properties().forEach(setting -> config.put(setting.getKey(), setting.getValue().asText()));
         streams = new KafkaStreams(builder.build(), config);
         streams.setUncaughtExceptionHandler(error -> {
             failed.add(error.toString());

@@ -13,6 +13,7 @@
 
 pub mod scenarios;
 pub mod streams;
+pub mod streams_group;
 
 mod copier;
 mod tools;

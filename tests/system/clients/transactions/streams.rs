@@ -2,6 +2,7 @@
 
 use harness::{Broker, Weight, skip};
 use serde_json::{Value, json};
+use tempfile::TempDir;
 
 use crate::clients::family::Family::{self, Java};
 use crate::clients::fixture::Clients;
@@ -23,6 +24,73 @@ fn read_counts(clients: &Clients, count: usize) -> Value {
         "do": "read_numbers", "topic": "counts", "partitions": DIGITS, "committed": true, "count": count,
     });
     clients.ask(Java, &read)["numbers"].take()
+}
+
+/// The application of `java/Digits.java` in a JVM of its own, which is killed when this is dropped.
+pub struct Instance {
+    clients: Clients,
+    _state: TempDir,
+}
+
+impl Instance {
+    /// Starts the application `digits`, with two threads and this `group.protocol`.
+    pub fn start(bootstrap: String, protocol: &str) -> Self {
+        let (clients, state) = (Clients::at(bootstrap, Vec::new()), harness::directory());
+        let mut settings = json!({"group.protocol": protocol, "num.stream.threads": 2});
+        if protocol == "classic" {
+            // These members do not leave their group when they stop.
+            settings["session.timeout.ms"] = json!(15_000);
+        }
+        let start = json!({
+            "do": "digits_start", "id": "digits", "topic": "numbers", "to": "counts",
+            "directory": state.path(), "settings": settings,
+        });
+        clients.ask(Java, &start);
+        Self { clients, _state: state }
+    }
+
+    /// Stops the application, none of whose threads may have failed.
+    pub fn stop(self) {
+        assert_eq!(
+            self.clients.ask(Java, &json!({"do": "digits_stop"})),
+            json!({"closed": true, "failed": []})
+        );
+    }
+}
+
+/// The input of the application: the same numbers in each of three partitions.
+pub struct Numbers {
+    clients: Clients,
+    /// The end of each run of numbers that a partition has got.
+    ends: Vec<u64>,
+}
+
+impl Numbers {
+    /// Creates the topics of the application.
+    pub fn create(bootstrap: String) -> Self {
+        let clients = Clients::at(bootstrap, Vec::new());
+        clients.create_topic(Java, "numbers", 3, &json!({}));
+        clients.create_topic(Java, "counts", 10, &json!({}));
+        Self { clients, ends: Vec::new() }
+    }
+
+    /// Goes on with the same topics in another cluster.
+    pub fn move_to(&mut self, bootstrap: String) {
+        self.clients = Clients::at(bootstrap, Vec::new());
+    }
+
+    /// Writes the numbers below `end`, and runs `meanwhile` as soon as the application has counted the first
+    /// ones. Then waits until it has counted every digit so far exactly once.
+    pub fn count(&mut self, end: u64, meanwhile: impl FnOnce()) {
+        let start =
+            json!({"do": "stream_start", "topic": "numbers", "partitions": 3, "pause_ms": 10, "limit": end});
+        self.clients.ask(Java, &start);
+        read_counts(&self.clients, 1 + self.ends.iter().flat_map(|end| digits_below(*end)).sum::<usize>());
+        meanwhile();
+
+        self.ends.extend(stop_stream(&self.clients, Java));
+        assert_counted(&self.clients, &self.ends);
+    }
 }
 
 /// Stops the stream of numbers that `family` writes. Returns how many numbers each partition has got.

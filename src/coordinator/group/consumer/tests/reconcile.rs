@@ -4,8 +4,9 @@ use std::collections::BTreeSet;
 
 use super::world::topic_id;
 use crate::group::command::Partitions;
-use crate::group::consumer::member::{Current, MemberState, Owned};
+use crate::group::consumer::member::{Current, Owned};
 use crate::group::consumer::reconcile::Reconciliation;
+use crate::group::epochs::MemberState;
 
 fn partitions(indexes: &[i32]) -> Partitions {
     if indexes.is_empty() {

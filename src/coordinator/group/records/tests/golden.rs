@@ -3,6 +3,7 @@
 
 use bytes::Bytes;
 use ketcd_protocol::messages::consumer_group::{DescribedPartitions, MemberAssignment};
+use ketcd_protocol::messages::streams_group::*;
 use uuid::Uuid;
 
 use crate::group::records::*;
@@ -36,6 +37,9 @@ fn id(digit: u8) -> TopicId {
 fn expected(name: &str) -> Record {
     if let Some(name) = name.strip_prefix("share-") {
         return Record::Share { group: "s".into(), record: share(name) };
+    }
+    if let Some(name) = name.strip_prefix("streams-") {
+        return Record::Streams { group: "app".into(), record: streams(name) };
     }
     let gone = name.ends_with("-gone");
     match name {
@@ -244,7 +248,7 @@ fn encodes_records_as_kafka_does() {
         assert_eq!(expected(name).encode(), (key, value), "{name}");
         written += 1;
     }
-    assert_eq!(written, 33, "each kind with value and as tombstone");
+    assert_eq!(written, 41, "each kind with value and as tombstone");
 }
 
 #[test]
@@ -315,5 +319,82 @@ fn share(name: &str) -> ShareRecord {
             deleting: vec![(id(2), "u".into())],
             copied: Vec::new(),
         })),
+    }
+}
+
+fn streams(name: &str) -> StreamsRecord {
+    let pair = |key: &str, value: &str| vec![(key.into(), value.into())];
+    let tasks = Tasks::from([("0".into(), [0, 2].into())]);
+    match name {
+        "group" => StreamsRecord::Group(Some(StreamsGroupValue {
+            epoch: 4,
+            metadata_hash: -7,
+            validated_topology_epoch: 0,
+            assignment_configs: Some(pair("num.standby.replicas", "1")),
+        })),
+        "group-not-ready" => StreamsRecord::Group(Some(StreamsGroupValue { epoch: 2, ..Default::default() })),
+        "group-gone" => StreamsRecord::Group(None),
+        "topology" => {
+            let configs = pair("cleanup.policy", "compact");
+            let part = Subtopology {
+                id: "0".into(),
+                source_topics: vec!["t".into()],
+                source_patterns: Vec::new(),
+                changelogs: vec![InternalTopic {
+                    name: "log".into(),
+                    partitions: 0,
+                    replication_factor: 3,
+                    configs,
+                }],
+                repartition_sinks: vec!["out".into()],
+                repartition_sources: vec![InternalTopic {
+                    name: "in".into(),
+                    partitions: 2,
+                    ..Default::default()
+                }],
+                copartition_groups: vec![CopartitionGroup {
+                    source_topics: vec![0],
+                    source_patterns: Vec::new(),
+                    repartition_sources: vec![0],
+                }],
+            };
+            StreamsRecord::Topology(Some(Topology { epoch: 1, subtopologies: vec![part] }))
+        }
+        "member" => {
+            let value = StreamsMemberValue {
+                instance: Some("i".into()),
+                rack: None,
+                client_id: "c".into(),
+                client_host: "/h".into(),
+                rebalance_timeout_ms: 5,
+                topology_epoch: 1,
+                process: "p".into(),
+                endpoint: Some(Endpoint { host: "h".into(), port: 60_000 }),
+                tags: pair("zone", "a"),
+            };
+            StreamsRecord::Member("m".into(), Some(value))
+        }
+        "target-epoch" => {
+            StreamsRecord::TargetEpoch(Some(TargetAssignmentEpochValue { epoch: 4, timestamp: 9 }))
+        }
+        "target" => {
+            StreamsRecord::Target("m".into(), Some(TaskAssignment { standby: tasks, ..Default::default() }))
+        }
+        _ => {
+            let active = ActiveTasks {
+                subtopology: "0".into(),
+                partitions: vec![0, 2],
+                assignment_epochs: Some(vec![2, 4]),
+            };
+            let value = StreamsAssignmentValue {
+                epoch: 4,
+                previous_epoch: 3,
+                state: 2,
+                active: vec![active],
+                pending_standby: tasks,
+                ..Default::default()
+            };
+            StreamsRecord::Current("m".into(), Some(value))
+        }
     }
 }

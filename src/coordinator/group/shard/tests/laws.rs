@@ -371,7 +371,7 @@ fn members_of(shard: &StandaloneShard, group: &str) -> usize {
 fn generation_of(world: &mut World, group: &str, member: &str) -> Option<i32> {
     match world.shard.groups().get(group)? {
         Group::Classic(group) => group.members.contains_key(member).then_some(group.generation),
-        Group::Share(_) => None,
+        Group::Share(_) | Group::Streams(_) => None,
         Group::Consumer(_) => {
             let Response::DescribeConsumer(described) =
                 world.command(Command::DescribeConsumer(group.into()))

@@ -3,6 +3,7 @@
 
 mod laws;
 mod share;
+mod streams;
 mod transactions;
 mod world;
 

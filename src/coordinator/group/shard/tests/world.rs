@@ -19,6 +19,7 @@ use crate::group::command::{
     TransactionOffsetCommitResult,
 };
 use crate::group::context::{CoordinatorResult, Now, Ticket};
+use crate::group::records::Record;
 use crate::group::shard::GroupShard;
 use crate::group::tests::transcripts::world::subscription;
 use crate::runtime::IntoCommand;
@@ -29,6 +30,8 @@ pub(super) struct World {
     pub(super) image: ClusterImage,
     pub(super) now: Now,
     pub(super) log: Vec<Bytes>,
+    /// The records in `log`.
+    pub(super) records: Vec<Record>,
     /// Tickets without an answer.
     pub(super) parked: BTreeSet<Ticket>,
     /// Answers of later turns that the test has not read yet.
@@ -46,6 +49,7 @@ impl Default for World {
             image: ClusterImage::default(),
             now: Now::default(),
             log: Vec::new(),
+            records: Vec::new(),
             parked: BTreeSet::new(),
             responses: BTreeMap::new(),
             tasks: Vec::new(),
@@ -82,9 +86,14 @@ impl World {
 
     /// Checks that every command is answered once.
     fn take(&mut self, result: CoordinatorResult) {
-        self.log.extend(StandaloneShard::encode(&result, self.now));
+        self.store(&result);
         self.take_answers(result.responses);
         self.tasks.extend(result.tasks);
+    }
+
+    fn store(&mut self, result: &CoordinatorResult) {
+        self.log.extend(StandaloneShard::encode(result, self.now));
+        self.records.extend_from_slice(&result.records);
     }
 
     fn take_answers(&mut self, responses: Vec<(Ticket, Response)>) {
@@ -125,7 +134,7 @@ impl World {
 
     pub(super) fn tick(&mut self) -> CoordinatorResult {
         let result = self.shard.tick(self.now, &self.settings, &self.image);
-        self.log.extend(StandaloneShard::encode(&result, self.now));
+        self.store(&result);
         result
     }
 
@@ -167,6 +176,11 @@ impl World {
         let result = self.shard.loaded(self.now, &self.settings, &self.image);
         self.take(result);
         self.image_changed();
+    }
+
+    /// Adds a record to the log that this shard has not written.
+    pub(super) fn append(&mut self, record: Record) {
+        self.take(CoordinatorResult { records: vec![record], ..CoordinatorResult::default() });
     }
 
     /// A shard replayed from the log.

@@ -106,7 +106,9 @@ fn by_id(image: &ClusterImage, partitions: &Partitions) -> Vec<String> {
 pub(super) fn record(image: &ClusterImage, record: &Record) -> String {
     let line = |kind: &str, group: &Name| Line::new(format!("record {kind} {group}"));
     match record {
-        Record::Share { .. } => panic!("transcripts have no share groups: {record:?}"),
+        Record::Share { .. } | Record::Streams { .. } => {
+            panic!("transcripts have no such groups: {record:?}")
+        }
         Record::OffsetCommit { group, topic, partition, value } => {
             let line = line("offset", group).word(format!("{topic}/{partition}"));
             value.as_ref().map_or(line.0.clone() + " gone", |value| offset(line, value).0)
@@ -226,7 +228,9 @@ pub(super) fn respond(image: &ClusterImage, response: &Response) -> String {
         | Response::DescribeShare(_)
         | Response::InitializedPartitions(_)
         | Response::AlterStartOffsets(_)
-        | Response::DeleteStartOffsets(_) => panic!("transcripts have no share groups: {response:?}"),
+        | Response::DeleteStartOffsets(_)
+        | Response::StreamsHeartbeat(_)
+        | Response::DescribeStreams(_) => panic!("transcripts have no such groups: {response:?}"),
         Response::Join(joined) => join(joined).0,
         Response::Sync(synced) => {
             Line::new("sync")
@@ -350,7 +354,9 @@ fn described_consumer(described: &DescribedConsumerGroup) -> Line {
 /// A deadline; `None` for sessions, which move with every request.
 pub(super) fn timer(key: &TimerKey) -> Option<String> {
     Some(match key {
-        TimerKey::ShareSession(..) => panic!("transcripts have no share groups: {key:?}"),
+        TimerKey::ShareSession(..) | TimerKey::StreamsSession(..) | TimerKey::StreamsRebalance(..) => {
+            panic!("transcripts have no such groups: {key:?}")
+        }
         TimerKey::Join(group) => format!("join {group}"),
         TimerKey::Sync(group) => format!("sync {group}"),
         TimerKey::PendingMember(group, member) => format!("pending-member {group} {member}"),

@@ -176,7 +176,9 @@ impl World {
                     Some(Group::Consumer(_)) => {
                         known.extend(self.quietly(Command::DescribeConsumer(group.clone())));
                     }
-                    Some(Group::Share(_)) | None => known.push(format!("no group {group}")),
+                    Some(Group::Share(_) | Group::Streams(_)) | None => {
+                        known.push(format!("no group {group}"))
+                    }
                 }
             }
             let fetch = OffsetFetch { group, epoch: -1, ..OffsetFetch::default() };
