@@ -65,6 +65,11 @@
       <groupId>org.junit.jupiter</groupId><artifactId>junit-jupiter</artifactId>
       <version>5.13.1</version>
     </dependency>
+    <!-- StreamsGroupDescribeRequestTest uses the assertions of JUnit 4. -->
+    <dependency>
+      <groupId>junit</groupId><artifactId>junit</artifactId>
+      <version>4.13.2</version>
+    </dependency>
     <dependency>
       <groupId>org.junit.platform</groupId><artifactId>junit-platform-launcher</artifactId>
       <version>1.13.1</version>

@@ -93,7 +93,7 @@ class Report:
         print(f"\n{self.count('passed'):5} of {len(self.tests_that_ran())} tests pass")
         for cause, count in self.listed_by_cause(failed).most_common():
             print(f"{count:5} fail as expected: {cause}")
-        print(f"{self.count('skipped'):5} are skipped: variants that repeat or need a streams group")
+        print(f"{self.count('skipped'):5} are skipped: variants that repeat")
         print(f"The results, and the brokers' logs of each failure, are in {self.folder}")
 
     def print_listed_tests_that_pass(self) -> None:

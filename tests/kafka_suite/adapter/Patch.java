@@ -125,10 +125,6 @@ public final class Patch {
         replace("kafka.api.EndToEndAuthorizationTest", "confirmReauthenticationMetrics", "");
         replace("org.apache.kafka.clients.consumer.ShareConsumerTest", "verifyYammerMetricCount", "");
 
-        // Some tests go through all APIs, of which ketcd lacks the two for streams groups.
-        prepend("kafka.api.AuthorizerIntegrationTest", "sendRequestAndVerifyResponseError",
-            "if ($1.apiKey().name().startsWith(\"STREAMS_GROUP\")) return null;");
-
         // These tests begin by waiting for a ShareFetch response that names their empty partitions, and
         // ketcd leaves those out. So no response tells when the share partitions have their start offsets.
         append("kafka.server.ShareFetchAcknowledgeRequestTest", "$anonfun$sendFirstShareFetchRequest$1",

@@ -2,7 +2,6 @@ package ketcd.adapter;
 
 import java.net.NetworkInterface;
 import java.net.SocketException;
-import java.util.regex.Pattern;
 import org.junit.jupiter.api.extension.ConditionEvaluationResult;
 import org.junit.jupiter.api.extension.ExecutionCondition;
 import org.junit.jupiter.api.extension.ExtensionContext;
@@ -68,14 +67,8 @@ public final class Run {
 
     /** Skips some variants of a method by their parameters. JUnit finds this class as a service. */
     public static final class Variants implements ExecutionCondition {
-        private static final Pattern STREAMS_GROUP =
-            Pattern.compile("(?i)(NewProtocol|StreamsProtocol\\w*) ?= ?true|protocol ?= ?\"?streams");
-
         @Override
         public ConditionEvaluationResult evaluateExecutionCondition(ExtensionContext test) {
-            if (STREAMS_GROUP.matcher(test.getDisplayName()).find()) {
-                return ConditionEvaluationResult.disabled("ketcd has no streams groups");
-            }
             if (test.getDisplayName().contains("[2] Type=Raft-Combined")) {
                 return ConditionEvaluationResult.disabled("it repeats the first variant with another KRaft");
             }
