@@ -12,7 +12,7 @@ crates() {
     local packages
     packages=$("$cargo" tree --locked --package ketcd --edges normal,build --prefix none | cut -d ' ' -f 1)
     "$cargo" metadata --no-deps --format-version 1 | jq -r --arg packages "$packages" '
-        .workspace_root as $root | .packages[] | select(.name | IN($packages | splits("\n"))) | .targets[]
+        .workspace_root as $root | .packages[] | select(.name | IN($packages | split("\n")[])) | .targets[]
         | select((.kind[0] | IN("bin", "test", "bench", "example") | not) or (.kind[0] == "bin" and .name == "ketcd"))
         | [.kind[0], (.name | gsub("-"; "_")), (.src_path | ltrimstr($root + "/"))] | @tsv'
 }
