@@ -5,7 +5,7 @@
 //! `by-user` would get the 6 partitions of its writer, but the join needs 4. So subtopology 1 has 4 tasks,
 //! and `totals` gets a partition for each of them.
 //!
-//! The rules are those of Kafka's `InternalTopicManager`, because topics that Kafka has created must fit.
+//! ketcd counts partitions as Kafka's `InternalTopicManager` does, so topics that Kafka has created fit.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;

@@ -1,4 +1,4 @@
-//! What holds for streams groups whatever is lost, and whoever comes and goes (rule G5).
+//! Property tests of rule G5: members join and leave, responses are lost, and the coordinator moves.
 
 use std::collections::{BTreeMap, BTreeSet};
 
