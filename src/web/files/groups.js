@@ -18,24 +18,24 @@ import { sum } from "./topics.js";
 /** The lag of a partition can cost a fetch. */
 const COST_OF_LAG = 10;
 
-/** @type {Column<Group["members"][number]>[]} */
-const MEMBERS = [
-  { name: "Client", value: (it) => it.client, wraps: true },
-  { name: "Host", value: (it) => it.host },
-  {
-    name: "Partitions",
-    value: (it) =>
-      Object.entries(it.assignment ?? {})
-        .map(assigned)
-        .join("; "),
-    wraps: true,
-  },
-  { name: "Member", value: (it) => it.member, wraps: true },
-];
+/** @param {Group} group @returns {Column<Group["members"][number]>[]} */
+function memberColumns(group) {
+  /** @type {Column<Group["members"][number]>} */
+  const standby = { name: "Standby", value: (it) => partitionsText(it.standby), wraps: true };
+  return [
+    { name: "Client", value: (it) => it.client, wraps: true },
+    { name: "Host", value: (it) => it.host },
+    { name: "Partitions", value: (it) => partitionsText(it.assignment), wraps: true },
+    ...(group.type === "streams" ? [standby] : []),
+    { name: "Member", value: (it) => it.member, wraps: true },
+  ];
+}
 
-/** @param {[string, number[]]} ofTopic */
-function assigned([topic, partitions]) {
-  return `${topic}: ${partitions.join(", ")}`;
+/** @param {Record<string, number[]> | null | undefined} byTopic */
+function partitionsText(byTopic) {
+  return Object.entries(byTopic ?? {})
+    .map(([topic, partitions]) => `${topic}: ${partitions.join(", ")}`)
+    .join("; ");
 }
 
 /** @type {Column<Rebalance>[]} */
@@ -201,7 +201,7 @@ export function group(name) {
       show(
         tables,
         [h("h2", {}, "Partitions"), ...partitions],
-        [h("h2", {}, "Members"), table("Members", MEMBERS, members)],
+        [h("h2", {}, "Members"), table("Members", memberColumns(described), members)],
         described.rebalances && [h("h2", {}, "Last rebalances"), table("Rebalances", REBALANCES, described.rebalances.toReversed())],
       );
     },

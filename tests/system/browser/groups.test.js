@@ -40,6 +40,20 @@ test("a stopped group names the partitions in which it has committed nothing", a
   await page.close();
 });
 
+test("the members of a streams group show their standby tasks", async () => {
+  await broker.run("group seek counts --topic orders --to-latest --yes");
+  const page = await open(`${broker.url}/#/groups`);
+  // No client for Node.js has this protocol. The broker's own response is tested in integration/cli/groups.rs.
+  await page.route("**/api/group?*", async (route) => {
+    const member = { member: "m", client: "thread-1", host: "here", assignment: { orders: [0, 1] }, standby: { orders: [2] } };
+    await route.fulfill({ json: { ...(await (await route.fetch()).json()), type: "streams", members: [member] } });
+  });
+  await page.goto(`${broker.url}/#/groups/counts`);
+  await sees(page, /Partitions\s+Standby\s+Member\s+thread-1\s+here\s+orders: 0, 1\s+orders: 2/);
+  await page.unrouteAll({ behavior: "wait" });
+  await page.close();
+});
+
 test("a partition that is stuck is marked as soon as the page opens, although its member goes on committing", async (t) => {
   const consumer = await join(t, "stuck");
   await eventually(async () => {
