@@ -2,9 +2,10 @@
 
 use bytes::Bytes;
 use harness::client::share_member::{ACCEPT, ShareMember, from_earliest, lags};
+use harness::groups::streams;
 use harness::program::run;
 use harness::{Broker, block_on, eventually};
-use serde_json::json;
+use serde_json::{Value, json};
 
 use crate::broker::fixture::{groups_are_served, long_times};
 use crate::broker::member::{ClassicMember, ConsumerMember, subscription};
@@ -246,4 +247,20 @@ async fn offsets_of_a_share_group_are_deleted_also_if_it_has_no_start_offset() {
         broker.run(&["group", "delete", group, "--topic", topic, "--yes"]).ok();
         assert_eq!(lags(&mut member.coordinator, group).await, []);
     }
+}
+
+#[test]
+fn streams_group_has_metrics_of_lag_and_a_page_in_the_web_ui() {
+    let broker = Broker::start_ephemeral(&["--topic", "t:1"]);
+    broker.run_with(&["topic", "produce", "t"], "a\nb\nc\n").ok();
+    broker.run(&["topic", "consume", "t", "--group", "app", "--from", "start", "-n", "1"]).ok();
+    block_on(streams::join(&broker, "app", "t"));
+
+    let lag = broker.metric(r#"ketcd_group_lag{group="app",topic="t",partition="0"}"#);
+    assert_eq!(lag.to_string(), "2");
+    let get = |path| serde_json::from_str::<Value>(&broker.admin(path).1).unwrap();
+    assert_eq!(get("/api/groups")[0]["type"], "streams");
+    assert_eq!(get("/api/lag")[0]["lag"], 2);
+    let member = get("/api/group?group=app")["members"][0].take();
+    assert_eq!((&member["assignment"], &member["standby"]), (&json!({"t": [0]}), &json!({})));
 }

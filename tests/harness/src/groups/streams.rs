@@ -10,7 +10,7 @@ use ketcd::types::{Clock, random};
 
 use super::heartbeats::{self, RETRY_AFTER, pause};
 use super::{RebalanceTimes, passes};
-use crate::{Broker, TIMEOUT};
+use crate::{Broker, TIMEOUT, eventually};
 
 /// Times `count` members, each in a process of its own, that read a `topic` with this many `tasks`.
 pub async fn start_and_leave(
@@ -25,6 +25,18 @@ pub async fn start_and_leave(
         members.push((Member::new(name, reading(topic)), broker.peer().await));
     }
     heartbeats::start_and_leave(clock, members, tasks).await
+}
+
+/// Joins a group as its only member, and returns when that member has the tasks of `topic`.
+pub async fn join(broker: &Broker, group: &str, topic: &str) -> Member {
+    let mut peer = broker.peer().await;
+    let mut member = Member::new(group, reading(topic));
+    eventually("the member has its tasks", async || {
+        member.beat(&mut peer).await;
+        (!member.active().is_empty()).then_some(())
+    })
+    .await;
+    member
 }
 
 /// A subtopology that only reads `topic`.

@@ -1,5 +1,6 @@
 //! The offsets and the settings of groups, while `ketcd mirror run` follows them and at a promotion.
 
+use harness::groups::streams;
 use harness::{Broker, block_on, eventually_blocking};
 use ketcd::operations::group::share;
 
@@ -55,6 +56,25 @@ fn settings_of_a_group_are_copied() {
 
     pair.mirror("promote orders --quiet-for 0s").ok();
     assert!(run(&pair.target, "config describe --group billing -o plain").ok().contains("50000"));
+}
+
+#[test]
+fn streams_group_moves_with_its_offsets_and_settings_once_its_members_have_left() {
+    let pair = Pair::start();
+    write(&pair.source, "orders", "a b");
+    create_group(&pair.source, "app");
+    run(&pair.source, "config set --group app streams.num.standby.replicas=1").ok();
+    let mut member = block_on(streams::join(&pair.source, "app", "orders"));
+    pair.copy_once();
+    assert_fails(pair.mirror("promote orders"), "group \"app\" still has members");
+
+    member.next.epoch = -1;
+    block_on(async { member.beat(&mut pair.source.peer().await).await });
+    pair.mirror("promote orders --quiet-for 0s").ok();
+    block_on(streams::join(&pair.target, "app", "orders"));
+    assert_eq!(committed(&pair.target, "app"), Some(1));
+    let settings = run(&pair.target, "config describe --group app -o plain").ok().to_owned();
+    assert!(settings.contains("streams.num.standby.replicas\t1"), "{settings}");
 }
 
 #[test]
