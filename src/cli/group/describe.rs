@@ -74,7 +74,8 @@ fn page(group: &Group, format: Format) -> Screen {
 
 /// A streams group has two more columns.
 fn members(group: &Group) -> Table {
-    let for_streams = |column| (group.kind == "streams").then_some(column);
+    let is_streams = group.kind == "streams";
+    let for_streams = |column| is_streams.then_some(column);
     let columns =
         ["MEMBER", "CLIENT", "HOST", "PARTITIONS", "ASSIGNMENT"].into_iter().chain(for_streams("STANDBY"));
     let wide = ["INSTANCE", "RACK", "EPOCH", "TARGET"].into_iter().chain(for_streams("PROCESS"));
@@ -87,9 +88,9 @@ fn members(group: &Group) -> Table {
 
         let mut row =
             vec![json!(it.member), json!(it.client), json!(it.host), json!(partitions), json!(owned)];
-        row.extend(it.standby.iter().map(|standby| json!(assignment::text(standby))));
+        row.extend(is_streams.then(|| json!(it.standby.as_ref().map(assignment::text))));
         row.extend([json!(it.instance), json!(it.rack), json!(it.epoch), json!(target)]);
-        row.extend(it.process.iter().map(|process| json!(process)));
+        row.extend(is_streams.then(|| json!(it.process)));
         row.into()
     })
 }

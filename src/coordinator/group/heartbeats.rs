@@ -9,6 +9,7 @@ use super::command::{
     ConsumerGroupHeartbeatResponse, DescribedAssignment, DescribedPartitions, GroupKind, Name, Partitions,
 };
 use super::context::Context;
+use super::offsets::OffsetExpiration;
 
 /// Minimum time for which a new coordinator keeps the offsets of an empty group.
 const KEPT_AFTER_LOAD_MS: Millis = 3_600_000;
@@ -60,6 +61,11 @@ pub fn check_names(group: &str, instance: Option<&str>, rack: Option<&str>) -> R
         Some((field, _)) => Err(Refused::new(ErrorCode::InvalidRequest, format!("{field} can't be empty."))),
         None => Ok(()),
     }
+}
+
+/// When the offsets of a group start to expire. `empty_since` is the time at which its last member left.
+pub const fn offset_expiration(has_members: bool, empty_since: Millis) -> OffsetExpiration {
+    if has_members { OffsetExpiration::SinceCommit } else { OffsetExpiration::Since(empty_since) }
 }
 
 /// The time from which the offsets of a group expire if it is loaded without members. A new coordinator does

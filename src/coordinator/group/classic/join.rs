@@ -52,7 +52,7 @@ impl ClassicGroup {
         if !self.has_room_for_join(&request, context.settings) {
             return Err((ErrorCode::GroupMaxSizeReached, Name::default()));
         }
-        if !self.supports_protocols(&request.protocol_type, &request.protocols) {
+        if !self.supports_protocols(&request) {
             return Err((ErrorCode::InconsistentGroupProtocol, request.member));
         }
         if request.member.is_empty() {
@@ -94,16 +94,16 @@ impl ClassicGroup {
         }
     }
 
-    /// Whether the group can choose a protocol if a member with this type and these protocols joins.
-    fn supports_protocols(&self, protocol_type: &str, protocols: &[Protocol]) -> bool {
+    /// Whether the group can choose a protocol if this member joins.
+    fn supports_protocols(&self, request: &JoinGroup) -> bool {
         if self.phase == Phase::Empty {
-            return !protocol_type.is_empty() && !protocols.is_empty();
+            return names_protocols(request);
         }
         let member_count = self.members.len();
         let is_common = |protocol: &Protocol| {
             self.supported.get(&protocol.name).copied().unwrap_or_default() == member_count
         };
-        self.protocol_type.as_deref() == Some(protocol_type) && protocols.iter().any(is_common)
+        self.protocol_type.as_ref() == Some(&request.protocol_type) && request.protocols.iter().any(is_common)
     }
 
     /// Checks that `member` is in the group and matches `instance` (KIP-345).
@@ -279,4 +279,9 @@ impl ClassicGroup {
             ..JoinGroupResponse::default()
         }
     }
+}
+
+/// Whether a join has the protocols that the first member of a group must bring.
+pub fn names_protocols(request: &JoinGroup) -> bool {
+    !request.protocol_type.is_empty() && !request.protocols.is_empty()
 }

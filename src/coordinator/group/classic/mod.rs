@@ -40,7 +40,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use ketcd_base::types::{Millis, Moment};
 use ketcd_protocol::error::ErrorCode;
 
-pub use self::join::join_error;
+pub use self::join::{join_error, names_protocols};
 pub use self::member::{Member, Waiting};
 pub use self::rebalance::select_protocol;
 pub use self::size::protocols_bytes;

@@ -52,6 +52,7 @@ use self::member::{Member, Owned};
 use self::migrate::PendingConversion;
 use super::command::{CommitTopic, GroupState, Name, Partitions};
 use super::fencing::{Committer, Fencing};
+use super::heartbeats;
 use super::offsets::OffsetExpiration;
 use super::rebalances::Rebalances;
 use super::records::RegularExpressionValue;
@@ -110,11 +111,7 @@ impl ConsumerGroup {
 
     /// When its offsets start to expire.
     pub fn offset_expiration(&self) -> OffsetExpiration {
-        if self.members.is_empty() {
-            OffsetExpiration::Since(self.empty_since)
-        } else {
-            OffsetExpiration::SinceCommit
-        }
+        heartbeats::offset_expiration(!self.members.is_empty(), self.empty_since)
     }
 
     /// Whether a member subscribes to `topic`.

@@ -3,7 +3,7 @@
 use ketcd_protocol::error::ErrorCode;
 
 use super::{Group, GroupShard};
-use crate::group::classic::{ClassicGroup, join_error, protocols_bytes};
+use crate::group::classic::{ClassicGroup, join_error, names_protocols, protocols_bytes};
 use crate::group::command::{
     ConsumerGroupHeartbeatResponse, ConsumerHeartbeat, GroupState, JoinGroup, JoinGroupResponse, LeaveGroup,
     LeaveGroupResponse, MemberResponse, Name, Response,
@@ -32,18 +32,18 @@ impl GroupShard {
                 group.join(context, request, ticket);
                 return self.settle(context, &name);
             }
-            Some(Group::Streams(group)) if group.state() == GroupState::Empty && is_first_join(&request) => {
+            Some(Group::Streams(group))
+                if group.state() == GroupState::Empty && !request.member.is_empty() =>
+            {
+                (ErrorCode::UnknownMemberId, request.member)
+            }
+            Some(Group::Streams(group)) if group.state() == GroupState::Empty && names_protocols(&request) => {
                 group.write_tombstones(context);
                 let mut classic = ClassicGroup::new(name.clone(), context.now);
                 classic.rebalances = std::mem::take(&mut group.rebalances);
                 classic.join(context, request, ticket);
                 self.groups.insert(name, Group::Classic(classic));
                 return;
-            }
-            Some(Group::Streams(group))
-                if group.state() == GroupState::Empty && !request.member.is_empty() =>
-            {
-                (ErrorCode::UnknownMemberId, request.member)
             }
             Some(Group::Share(_) | Group::Streams(_)) => {
                 (ErrorCode::InconsistentGroupProtocol, request.member)
@@ -140,11 +140,6 @@ impl GroupShard {
             self.groups.insert(name.clone(), Group::Classic(classic));
         }
     }
-}
-
-/// Whether a group without members accepts this join.
-fn is_first_join(request: &JoinGroup) -> bool {
-    request.member.is_empty() && !request.protocol_type.is_empty() && !request.protocols.is_empty()
 }
 
 /// Whether a member id is too long for the key of a record. `protocol::guard` refuses such strings, but an id

@@ -43,6 +43,7 @@ use self::topology::Layout;
 use super::command::{CommitTopic, GroupState, Name};
 use super::context::Context;
 use super::fencing::{Committer, Fencing};
+use super::heartbeats;
 use super::offsets::OffsetExpiration;
 use super::rebalances::Rebalances;
 use super::records::{StreamsGroupValue, TargetAssignmentEpochValue};
@@ -105,11 +106,7 @@ impl StreamsGroup {
 
     /// When its offsets start to expire.
     pub fn offset_expiration(&self) -> OffsetExpiration {
-        if self.members.is_empty() {
-            OffsetExpiration::Since(self.empty_since)
-        } else {
-            OffsetExpiration::SinceCommit
-        }
+        heartbeats::offset_expiration(!self.members.is_empty(), self.empty_since)
     }
 
     /// Whether its members read `topic`.

@@ -35,7 +35,8 @@ pub struct Instance {
 impl Instance {
     /// Starts the application `digits`, with two threads and this `group.protocol`.
     pub fn start(bootstrap: String, protocol: &str) -> Self {
-        let (clients, state) = (Clients::at(bootstrap, Vec::new()), harness::directory());
+        let clients = Clients::at(bootstrap, Vec::new());
+        let state = harness::directory();
         let mut settings = json!({"group.protocol": protocol, "num.stream.threads": 2});
         if protocol == "classic" {
             // These members do not leave their group when they stop.

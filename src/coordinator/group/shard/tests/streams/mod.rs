@@ -137,7 +137,8 @@ fn static_member_returns_to_its_tasks_without_a_rebalance_even_if_the_group_is_f
     world.settings.streams.max_size = 2;
     let [mut a, mut b] = [Client::new("a", "p").with_instance("one"), Client::new("b", "q")];
     world.settle([&mut a, &mut b]);
-    let (epoch, tasks) = (a.epoch, a.active());
+    let epoch = a.epoch;
+    let tasks = a.active();
 
     let mut again = Client::new("a2", "p").with_instance("one");
     assert_eq!(again.step(&mut world).error, ErrorCode::UnreleasedInstanceId);
