@@ -129,7 +129,7 @@ impl Reconciler {
             configure(&self.broker, &self.cx.dynamic(image));
         }
         let changed = image.changed_topics(&self.seen);
-        self.broker.admin.mirror_names.observe(&self.seen, image, &changed, self.cx.clock.moment());
+        self.broker.admin.kept_names.observe(&self.seen, image, &changed, self.cx.clock.moment());
         // Deletions come first, because a topic that was created since may have the name of a deleted one.
         self.lives.find_unneeded_logs(image, &self.seen, &changed);
         let mut removed = self.lost_topics(image, &changed);

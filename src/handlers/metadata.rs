@@ -159,7 +159,13 @@ impl Query<'_> {
             && (is_internal(name) || !held::keeps_name_free(self.image, name))
             && self.context.broker.broker_config().auto_create_topics_enable
             && (self.context.version < 4 || self.request.allow_auto_topic_creation)
-            && !self.context.broker.admin.mirror_names.has(name, self.context.broker.cx.clock.moment())
+            && self
+                .context
+                .broker
+                .admin
+                .kept_names
+                .kept_for(name, self.context.broker.cx.clock.moment())
+                .is_none()
     }
 
     /// Whether the client may describe this topic, and create it if the request does.

@@ -8,7 +8,9 @@
 use std::time::Duration;
 
 use ketcd_base::types::{MaybeFuture, TopicName};
+use ketcd_base::warn;
 use ketcd_broker::admin::adoption::TOPIC_ID_CONFIG;
+use ketcd_broker::admin::auto_create::KeptFor;
 use ketcd_broker::admin::topics::{TopicSpec, is_internal};
 use ketcd_broker::errors::ApiError;
 use ketcd_broker::requests::elements::{Deadline, each};
@@ -51,6 +53,7 @@ impl Api for StreamsGroupHeartbeat {
             if !missing_topics.is_empty()
                 && let Err(why) = Box::pin(create_topics(&context, &access, &group, &missing_topics)).await
             {
+                log(&context, &group, &why);
                 explain_missing_topics(&mut response, &why);
             }
             response
@@ -59,12 +62,20 @@ impl Api for StreamsGroupHeartbeat {
 }
 
 fn check(context: &RequestContext, access: &Access, request: &StreamsGroupHeartbeat) -> Result<(), ApiError> {
-    check_streams_groups(context)?;
+    // Kafka's client replaces this message with its own.
+    check_streams_groups(context).inspect_err(|error| log(context, &request.group, &error.message))?;
     access.group(Operation::Read, &request.group)?;
     let Some(topology) = &request.topology else { return Ok(()) };
 
     check_topology(topology).map_err(|why| ApiError::new(ErrorCode::StreamsInvalidTopology, why))?;
     Ok(topology.topics().try_for_each(|topic| access.topic(Operation::Describe, topic))?)
+}
+
+/// Tells the operator why an application cannot run.
+fn log(context: &RequestContext, group: &str, why: &str) {
+    if let Some(kept_back) = context.may_log() {
+        warn!(group, why, who = context.who(), kept_back, "a streams application cannot run");
+    }
 }
 
 /// Checks what the coordinator cannot know: which topics and settings the broker keeps for itself.
@@ -125,7 +136,7 @@ fn check_create(access: &Access, topics: &[InternalTopic]) -> Result<(), String>
 
 async fn create(context: &RequestContext, topic: &InternalTopic, timeout: Duration) -> Result<(), ApiError> {
     let broker = &context.broker;
-    if broker.admin.mirror_names.has(&topic.name, broker.cx.clock.moment()) {
+    if broker.admin.kept_names.kept_for(&topic.name, broker.cx.clock.moment()) == Some(KeptFor::Mirror) {
         return Err(ApiError::invalid("the name is kept for a mirror that was just deleted"));
     }
 

@@ -1,13 +1,13 @@
 //! Limits how many topics clients create by requesting their metadata, per request and per second. A client
-//! that requests more gets the rest when it asks again. The name of a mirror that was just deleted is not
-//! created in this way at all.
+//! that requests more gets the rest when it asks again. Some topics that were just deleted are not created
+//! in this way at all.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use ketcd_base::types::throttle::Throttle;
 use ketcd_base::types::{Moment, TopicId, TopicName};
-use ketcd_metadata::image::ClusterImage;
+use ketcd_metadata::image::{ClusterImage, ConfigEntity};
 use parking_lot::Mutex;
 
 /// The most topics that one request creates.
@@ -16,8 +16,8 @@ const REQUEST_MAX: usize = 100;
 const PER_SECOND: f64 = 20.0;
 /// After an idle period, a burst may create as many topics as the rate allows in this time.
 const BURST: Duration = Duration::from_secs(25);
-/// How long the name of a deleted mirror stays free for `ketcd mirror run`.
-const MIRROR_NAME_KEPT: Duration = Duration::from_secs(120);
+/// How long the name of a deleted topic stays free for the program that needs it.
+const NAME_KEPT: Duration = Duration::from_secs(120);
 
 /// Counts the topics that this broker creates automatically. All requests share it.
 #[derive(Debug, Default)]
@@ -36,18 +36,40 @@ impl AutoCreations {
     }
 }
 
-/// The names that clients must not create automatically, because they belong to mirrors. An operator deletes
-/// a mirror to have it copied again. Its consumers would then create an ordinary topic before the command can
-/// create the mirror, and that topic would stay empty.
+/// The program that creates a topic again after its deletion, with settings that it relies on.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum KeptFor {
+    /// `ketcd mirror run`. An ordinary topic of this name would stay empty.
+    Mirror,
+    /// Kafka Streams, with either protocol. Retention would delete the state in a changelog that has the
+    /// default settings.
+    Streams,
+}
+
+impl KeptFor {
+    fn of(image: &ClusterImage, id: TopicId) -> Option<Self> {
+        let name = &image.topic_by_id(id)?.name;
+        if image.mirror(id).is_some() {
+            return Some(Self::Mirror);
+        }
+        // Kafka Streams names its internal topics like this, and gives each of them a policy.
+        let is_named = ["-changelog", "-repartition"].iter().any(|end| name.as_str().ends_with(end));
+        let settings = || image.config(&ConfigEntity::Topic(name.clone()));
+        (is_named && settings()?.contains_key("cleanup.policy")).then_some(Self::Streams)
+    }
+}
+
+/// The names that clients must not create automatically. After the deletion of such a topic, its producers
+/// and consumers would otherwise be faster than the program that it is [`KeptFor`].
 ///
-/// A name is noted while its mirror still exists, so no request can come between the deletion and the note.
+/// A name is noted while its topic still exists, so no request can come between the deletion and the note.
 #[derive(Debug, Default)]
-pub struct MirrorNames(
-    /// Each name has the time at which its mirror was deleted, or `None` while the mirror exists.
-    Mutex<BTreeMap<TopicName, Option<Moment>>>,
+pub struct KeptNames(
+    /// Each name has the time at which its topic was deleted, or `None` while the topic exists.
+    Mutex<BTreeMap<TopicName, (KeptFor, Option<Moment>)>>,
 );
 
-impl MirrorNames {
+impl KeptNames {
     /// Takes note of the `changed` topics between two images, at the time `now`.
     pub fn observe(
         &self,
@@ -58,31 +80,32 @@ impl MirrorNames {
     ) {
         let mut names = self.0.lock();
         let mut has_deletion = false;
-        for id in changed.iter().filter(|id| image.mirror(**id).or(before.mirror(**id)).is_some()) {
-            let Some(topic) = image.topics.get(id).or(before.topics.get(id)) else { continue };
-            let current = image.topic(topic.name.as_str());
-            if current.is_some_and(|current| image.mirror(current.id).is_some()) {
-                names.insert(topic.name.clone(), None);
-            } else if current.is_some() {
-                names.remove(&topic.name);
-            } else if let Some(deleted_at) = names.get_mut(&topic.name) {
-                deleted_at.get_or_insert(now);
-                has_deletion = true;
+        for topic in changed.iter().filter_map(|id| image.topics.get(id).or(before.topics.get(id))) {
+            match image.topic(topic.name.as_str()).map(|current| KeptFor::of(image, current.id)) {
+                Some(Some(kept_for)) => drop(names.insert(topic.name.clone(), (kept_for, None))),
+                Some(None) => drop(names.remove(&topic.name)),
+                None => {
+                    if let Some((_, deleted_at)) = names.get_mut(&topic.name) {
+                        deleted_at.get_or_insert(now);
+                        has_deletion = true;
+                    }
+                }
             }
         }
 
         if has_deletion {
-            names.retain(|_, deleted_at| is_kept(*deleted_at, now));
+            names.retain(|_, (_, deleted_at)| is_kept(*deleted_at, now));
         }
     }
 
-    pub fn has(&self, name: &str, now: Moment) -> bool {
-        self.0.lock().get(name).is_some_and(|deleted_at| is_kept(*deleted_at, now))
+    pub fn kept_for(&self, name: &str, now: Moment) -> Option<KeptFor> {
+        let (kept_for, deleted_at) = *self.0.lock().get(name)?;
+        is_kept(deleted_at, now).then_some(kept_for)
     }
 }
 
 fn is_kept(deleted_at: Option<Moment>, now: Moment) -> bool {
-    deleted_at.is_none_or(|at| now - at < MIRROR_NAME_KEPT)
+    deleted_at.is_none_or(|at| now - at < NAME_KEPT)
 }
 
 #[cfg(test)]

@@ -22,7 +22,7 @@ use std::sync::Arc;
 
 use ketcd_base::sys::files::lock::ignores_case;
 
-use self::auto_create::{AutoCreations, MirrorNames};
+use self::auto_create::{AutoCreations, KeptNames};
 use self::collisions::Collisions;
 use self::streams_topics::CreatingGroups;
 use self::topics::replica_limit::ReplicaLimit;
@@ -45,7 +45,7 @@ pub struct Admin {
     limited_creations: tokio::sync::Mutex<()>,
     /// The limit of topics that Metadata requests create.
     pub auto_creations: AutoCreations,
-    pub mirror_names: MirrorNames,
+    pub kept_names: KeptNames,
     pub creating_groups: CreatingGroups,
 }
 
@@ -68,7 +68,7 @@ impl Admin {
             tiering,
             collisions: Collisions::new(folders_ignore_case),
             auto_creations: AutoCreations::default(),
-            mirror_names: MirrorNames::default(),
+            kept_names: KeptNames::default(),
             creating_groups: CreatingGroups::default(),
         })
     }
