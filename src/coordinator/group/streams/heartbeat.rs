@@ -139,7 +139,7 @@ impl StreamsGroup {
         let joins = request.epoch == JOIN;
         let mut response = StreamsGroupHeartbeatResponse {
             member: request.member.clone(),
-            heartbeat_interval_ms: self.heartbeat_interval_ms(context, &request.member),
+            heartbeat_interval_ms: self.heartbeat_interval_ms(context, &request.member, joins),
             task_offset_interval_ms: self
                 .configured(context, context.settings.streams.task_offset_interval_ms),
             statuses: Some(self.statuses()),
@@ -161,13 +161,21 @@ impl StreamsGroup {
         response
     }
 
-    fn heartbeat_interval_ms(&self, context: &Context<'_>, id: &Name) -> i32 {
+    /// The interval is short only if the next heartbeat can bring something new, because a client logs a
+    /// warning for each response with a status.
+    fn heartbeat_interval_ms(&self, context: &Context<'_>, id: &Name, joins: bool) -> i32 {
         let interval_ms = self.configured(context, context.settings.streams.heartbeat_interval_ms);
         let is_settled = |member: &Member| member.current.is_reconciled_to(self.version.epoch);
         match self.layout.problem.as_ref().map(|problem| problem.code) {
             Some(status::MISSING_SOURCE_TOPICS) => interval_ms.max(INTERVAL_WITHOUT_SOURCES_MS),
+            // The handler of a join creates the internal topics. If they are still missing later, it has
+            // failed.
+            Some(_) if !joins => interval_ms,
             None if self.members.get(id).is_some_and(is_settled) => interval_ms,
-            _ => short_interval(interval_ms),
+            _ => {
+                let delay_ms = i32::try_from(self.initial_delay_ms(context)).unwrap_or(i32::MAX);
+                delay_ms.clamp(short_interval(interval_ms), interval_ms)
+            }
         }
     }
 

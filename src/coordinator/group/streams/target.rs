@@ -2,8 +2,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use ketcd_base::info;
 use ketcd_base::types::Millis;
 use ketcd_metadata::image::ClusterImage;
+use ketcd_protocol::messages::streams_group::status;
 
 use super::StreamsGroup;
 use super::assignor::{Candidate, assign};
@@ -43,7 +45,7 @@ impl StreamsGroup {
             version = self.present_version(context.image);
         }
         let reason = if version.assignment_configs == self.version.assignment_configs {
-            Reason::of("the topics of the topology have changed")
+            self.reason_in_topics()
         } else {
             Reason::of("the number of standby replicas has changed")
         };
@@ -54,6 +56,17 @@ impl StreamsGroup {
         }
     }
 
+    /// The reason for a rebalance after a change of topics. It names no topic, because a client may be
+    /// allowed to see only the group.
+    fn reason_in_topics(&self) -> Reason<'static> {
+        Reason::of(match self.layout.problem.as_ref().map(|problem| problem.code) {
+            Some(status::MISSING_SOURCE_TOPICS) => "a source topic is missing",
+            Some(status::MISSING_INTERNAL_TOPICS) => "an internal topic is missing",
+            Some(_) => "a topic has the wrong number of partitions",
+            None => "the topics of the topology have changed",
+        })
+    }
+
     pub(super) fn layout_in(&self, image: &ClusterImage) -> Layout {
         Layout::new(&self.topology, &|name| i32::try_from(image.topic(name)?.partitions.len()).ok())
     }
@@ -61,6 +74,9 @@ impl StreamsGroup {
     fn update_layout(&mut self, image: &ClusterImage) {
         let layout = self.layout_in(image);
         if layout != self.layout {
+            if let Some(problem) = &layout.problem {
+                info!(group = %self.group, why = problem.detail, "streams group is not ready");
+            }
             self.layout = layout;
             self.endpoints = None;
         }
@@ -99,11 +115,16 @@ impl StreamsGroup {
     fn assignment_wait_ms(&self, context: &Context<'_>) -> Millis {
         // A group without tasks has nothing that an early assignment would disturb.
         if !self.has_tasks() {
-            let ends = self.initial_delay_ends.unwrap_or(context.now.moment);
-            return (ends.ms_since_boot() - context.now.moment.ms_since_boot()).max(0);
+            return self.initial_delay_ms(context);
         }
         let interval_ms = self.configured(context, context.settings.streams.assignment_interval_ms);
         assignment_wait_ms(context.now.wall_ms, self.assignment.timestamp, interval_ms)
+    }
+
+    /// What is left of the time in which the first members wait for more.
+    pub(super) fn initial_delay_ms(&self, context: &Context<'_>) -> Millis {
+        let ends = self.initial_delay_ends.unwrap_or(context.now.moment);
+        (ends.ms_since_boot() - context.now.moment.ms_since_boot()).max(0)
     }
 
     /// Writes the changed parts of a new target, then its epoch.

@@ -246,24 +246,37 @@ impl<'t> Copartitioned<'t> {
     /// Gives all repartition topics the same number of partitions. The source topics and the repartition
     /// topics with a fixed number decide, and must agree. Without such topics, the largest number wins.
     fn impose(&self, counts: &mut Counts, existing: Existing<'_>) -> Result<(), Status> {
-        let fixed = self.repartitioned.iter().filter(|topic| topic.partitions > 0).map(|topic| &topic.name);
-        let deciding = self.sources.iter().copied().chain(fixed);
-        let deciding: Counts = deciding.filter_map(|name| Some((name.clone(), *counts.get(name)?))).collect();
-        if deciding.values().min() != deciding.values().max() {
-            let topics = Vec::from_iter(deciding.iter().map(|(name, count)| format!("{name}={count}")));
+        let fixed = self.repartitioned.iter().filter(|topic| topic.partitions > 0);
+        let of_sources = common_count(self.sources.iter().copied(), counts)?;
+        let of_fixed = common_count(fixed.clone().map(|topic| &topic.name), counts)?;
+        if let Some(count) = of_sources
+            && let Some(InternalTopic { name, partitions, .. }) =
+                fixed.clone().find(|it| it.partitions != count)
+        {
             return Err(incorrectly_partitioned(format!(
-                "Following topics do not have the same number of partitions: [{{{}}}]",
-                topics.join(", ")
+                "Number of partitions [{partitions}] of repartition topic [{name}] doesn't match number of \
+                 partitions [{count}] of the source topic."
             )));
         }
 
         let names = self.repartitioned.iter().map(|topic| &topic.name);
         let largest = names.clone().filter_map(|it| existing(it).or_else(|| counts.get(it).copied())).max();
-        if let Some(count) = deciding.into_values().next().or(largest) {
+        if let Some(count) = of_sources.or(of_fixed).or(largest) {
             counts.extend(names.map(|name| (name.clone(), count)));
         }
         Ok(())
     }
+}
+
+/// The number of partitions that all these topics have; `None` without topics.
+fn common_count<'t>(topics: impl Iterator<Item = &'t Name>, counts: &Counts) -> Result<Option<i32>, Status> {
+    let own = BTreeMap::from_iter(topics.filter_map(|name| Some((name, *counts.get(name)?))));
+    if own.values().min() != own.values().max() {
+        let topics = Vec::from_iter(own.iter().map(|(name, count)| format!("{name}={count}"))).join(", ");
+        let detail = format!("Following topics do not have the same number of partitions: [{{{topics}}}]");
+        return Err(incorrectly_partitioned(detail));
+    }
+    Ok(own.into_values().next())
 }
 
 const fn incorrectly_partitioned(detail: String) -> Status {

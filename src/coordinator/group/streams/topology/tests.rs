@@ -91,8 +91,10 @@ fn group_has_tasks_when_all_its_topics_fit() {
 fn each_problem_has_its_status_and_names_the_topics() {
     let missing = "Source topics b, c, d and 1 additional topic are missing.";
     assert_eq!(problem(&["a b c d e > #log"], &[("a", 1)]), (1, missing.to_owned()));
-    let unequal = "Following topics do not have the same number of partitions: [{a=1, r=2}]";
-    assert_eq!(problem(&["= a ~r:2"], &[("a", 1)]), (2, unequal.to_owned()));
+    let unequal = "Following topics do not have the same number of partitions: [{a=1, b=2}]";
+    assert_eq!(problem(&["= a b"], &[("a", 1), ("b", 2)]), (2, unequal.to_owned()));
+    let (code, fixed) = problem(&["= a ~r:2"], &[("a", 1)]);
+    assert!(code == 2 && fixed.contains("[2] of repartition topic [r] doesn't match"), "{fixed}");
     let existing = "Existing topic log has different number of partitions: expected 1, found 2";
     assert_eq!(problem(&["a > #log #other"], &[("a", 1), ("log", 2)]), (2, existing.to_owned()));
     assert_eq!(problem(&["a > #log"], &[("a", 1)]), (3, "Internal topics are missing: log".to_owned()));

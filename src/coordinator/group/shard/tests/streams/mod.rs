@@ -47,13 +47,15 @@ fn group_waits_for_its_sources_then_for_its_internal_topics_and_then_for_more_me
     world.make_topic("u", 6);
     world.image_changed();
     let result = world.ask(Box::new(a.request()));
-    assert_eq!((codes(&result.response), result.response.heartbeat_interval_ms), (vec![5, 3], 200));
+    assert_eq!((codes(&result.response), result.response.heartbeat_interval_ms), (vec![5, 3], 2_000));
     assert_eq!((&*result.missing_topics[0].name, result.missing_topics[0].partitions), ("log", 6));
 
     world.make_topic("log", 6);
     world.image_changed();
-    assert_eq!((codes(&a.step(&mut world)), a.active()), (vec![5], vec![]));
-    world.advance(3_000);
+    world.advance(2_500);
+    let response = a.step(&mut world);
+    assert_eq!((codes(&response), response.heartbeat_interval_ms, a.active()), (vec![5], 500, vec![]));
+    world.advance(500);
     assert_eq!((codes(&a.step(&mut world)), a.active().len()), (vec![], 6));
     assert_eq!(a.endpoints[0].active["t"].len(), 4, "the smaller topic has no partitions 4 and 5");
     assert_eq!(a.step(&mut world).active, None, "the member has acknowledged its tasks");
