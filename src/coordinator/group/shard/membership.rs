@@ -37,7 +37,9 @@ impl GroupShard {
             {
                 (ErrorCode::UnknownMemberId, request.member)
             }
-            Some(Group::Streams(group)) if group.state() == GroupState::Empty && names_protocols(&request) => {
+            Some(Group::Streams(group))
+                if group.state() == GroupState::Empty && names_protocols(&request) =>
+            {
                 group.write_tombstones(context);
                 let mut classic = ClassicGroup::new(name.clone(), context.now);
                 classic.rebalances = std::mem::take(&mut group.rebalances);

@@ -115,7 +115,7 @@ fn assign_active<'a>(board: &mut Board<'a>, pasts: &Pasts<'a>) -> Vec<(Seat<'a>,
 
 /// Sorts the tasks so that an owner with too many gives up the last ones. Those are the tasks whose state a
 /// member with less than its `share` has, for example after its restart. Otherwise an owner gives up some
-/// tasks of each subtopology.
+/// tasks of each subtopology, and neighbours begin with different subtopologies.
 fn in_order_of_keeping<'a, 'p>(
     board: &Board<'a>,
     pasts: &'p Pasts<'a>,
@@ -126,12 +126,22 @@ fn in_order_of_keeping<'a, 'p>(
     let has_room = |seat: &&Seat<'a>| owned.get(seat).is_none_or(|count| *count < share);
     let with_room: BTreeSet<&Name> = board.targets.keys().filter(has_room).map(|seat| seat.process).collect();
 
-    let mut tasks = Vec::from_iter(pasts.iter().map(|(task, past)| (*task, past)));
-    tasks.sort_by_cached_key(|(task, past)| {
+    let places = BTreeMap::from_iter(owned.into_keys().zip(0..));
+    let subtopologies = BTreeSet::from_iter(pasts.keys().map(|task| &task.subtopology));
+    let numbers = BTreeMap::from_iter(subtopologies.into_iter().zip(0..));
+    let mut seen: BTreeMap<_, usize> = BTreeMap::new();
+    let mut rank = |task: &'a Task, past: &Past<'a>| {
         let mut warm = past.standbys.iter().map(|it| it.process).chain(past.reporters.iter().map(|it| it.1));
-        (warm.any(|process| with_room.contains(process)), task.partition)
-    });
-    tasks
+        let of_subtopology = seen.entry((past.owner, &task.subtopology)).or_default();
+        *of_subtopology += 1;
+        let place = past.owner.and_then(|seat| places.get(&seat)).unwrap_or(&0);
+        let turn = (place + numbers.get(&task.subtopology).unwrap_or(&0)) % numbers.len();
+        (warm.any(|process| with_room.contains(process)), *of_subtopology, turn)
+    };
+
+    let mut ranked = Vec::from_iter(pasts.iter().map(|(task, past)| (rank(task, past), (*task, past))));
+    ranked.sort_by_key(|(rank, _)| *rank);
+    ranked.into_iter().map(|(_, task)| task).collect()
 }
 
 fn assign_standbys<'a>(

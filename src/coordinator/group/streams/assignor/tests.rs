@@ -52,6 +52,17 @@ fn few_tasks_go_to_different_processes_and_each_member_gets_some_of_each_subtopo
 }
 
 #[test]
+fn new_members_get_tasks_of_each_subtopology_from_owners_that_have_one_of_each() {
+    let tasks = tasks(&[(4, 0), (4, 0)]);
+    let mut group = threads("aabb");
+    reassign(&mut group, &tasks);
+    group.extend(threads("ccdd"));
+    reassign(&mut group, &tasks);
+    let moved = group[4..].iter().flat_map(|it| it.target.keys());
+    assert_eq!(moved.filter(|task| &*task.subtopology == "0").count(), 2);
+}
+
+#[test]
 fn tasks_of_a_failed_process_go_to_their_standbys() {
     let tasks = tasks(&[(24, 1)]);
     let mut group = threads("abcd");
