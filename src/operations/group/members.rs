@@ -254,7 +254,7 @@ async fn describe_share(cluster: &mut Cluster, name: &str) -> Outcome<Option<Gro
 }
 
 /// Whether the group is of the type that was asked for.
-pub(super) const fn is_found(error: ErrorCode) -> bool {
+const fn is_found(error: ErrorCode) -> bool {
     !matches!(error, ErrorCode::GroupIdNotFound | ErrorCode::UnsupportedVersion)
 }
 

@@ -6,9 +6,12 @@ use ketcd_protocol::messages::streams_group::{
     DescribedStreamsGroup, DescribedSubtopology, StreamsGroupDescribe, Tasks,
 };
 
-use super::members::{Group, Member, Partitions, by_id, host, is_found};
+use super::members::{Group, Member, Partitions, by_id, host};
 use crate::client::coordinators::Kind;
 use crate::prelude::*;
+
+/// The type of these groups, and their protocol type.
+const KIND: &str = "streams";
 
 /// The input topics of each subtopology, with their numbers of partitions as far as those are known.
 type Inputs<'g> = BTreeMap<&'g str, Vec<(&'g str, Option<usize>)>>;
@@ -22,13 +25,40 @@ pub(super) async fn describe(cluster: &mut Cluster, name: &str) -> Outcome<Optio
     let response = cluster.call_coordinator(Kind::Group, name, request, |response| {
         response.groups.first().map_or(0, |group| group.error.code())
     });
-    let Some(found) = response.await?.groups.into_iter().find(|found| is_found(found.error)) else {
-        return Ok(None);
-    };
-    cluster.check(format!("group {name:?}"), found.error.code(), &found.message.as_deref().map(text))?;
+    let Some(found) = response.await?.groups.pop() else { return Ok(None) };
+    let checked =
+        cluster.check(format!("group {name:?}"), found.error.code(), &found.message.as_deref().map(text));
+    match found.error {
+        ErrorCode::GroupIdNotFound => return Ok(None),
+        // The protocol is off, or the user may not see all topics of the topology. Neither hides the offsets
+        // of a group without members.
+        ErrorCode::UnsupportedVersion | ErrorCode::TopicAuthorizationFailed => {
+            return match listed(cluster, name).await? {
+                Some(group) if group.state != "Empty" => checked.map(|()| None),
+                listed => Ok(listed),
+            };
+        }
+        _ => checked?,
+    }
 
     let inputs = inputs(cluster, &found).await?;
     Ok(Some(of_streams(&found, &inputs, cluster.coordinator(Kind::Group, name).await?)))
+}
+
+/// What ListGroups tells about a streams group, which is nothing about its members.
+async fn listed(cluster: &mut Cluster, name: &str) -> Outcome<Option<Group>> {
+    let request = |_| ListGroupsRequest::default().with_types_filter(vec![text(KIND)]);
+    let response = cluster.call_coordinator(Kind::Group, name, request, |it| it.error_code).await?;
+    cluster.check(format!("group {name:?}"), response.error_code, &None)?;
+    let Some(found) = response.groups.iter().find(|it| it.group_id.as_str() == name) else { return Ok(None) };
+    Ok(Some(Group {
+        group: name.to_owned(),
+        kind: KIND,
+        state: found.group_state.to_string(),
+        coordinator: Some(cluster.coordinator(Kind::Group, name).await?),
+        protocol_type: KIND.to_owned(),
+        ..Group::default()
+    }))
 }
 
 /// Looks up the topics of the subtopologies with several inputs: there, a task may have a higher number than
@@ -59,10 +89,10 @@ fn of_streams(found: &DescribedStreamsGroup, inputs: &Inputs<'_>, coordinator: i
     });
     Group {
         group: found.group.to_string(),
-        kind: "streams",
+        kind: KIND,
         state: found.state.to_string(),
         coordinator: Some(coordinator),
-        protocol_type: "streams".to_owned(),
+        protocol_type: KIND.to_owned(),
         assignor: found.assignor.as_deref().unwrap_or_default().to_owned(),
         epoch: Some(found.epoch),
         assignment_epoch: Some(found.assignment_epoch),

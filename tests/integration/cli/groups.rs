@@ -261,6 +261,6 @@ fn streams_group_has_metrics_of_lag_and_a_page_in_the_web_ui() {
     let get = |path| serde_json::from_str::<Value>(&broker.admin(path).1).unwrap();
     assert_eq!(get("/api/groups")[0]["type"], "streams");
     assert_eq!(get("/api/lag")[0]["lag"], 2);
-    let member = get("/api/group?group=app")["members"][0].take();
+    let member = get("/api/group?group=app")[0]["members"][0].take();
     assert_eq!((&member["assignment"], &member["standby"]), (&json!({"t": [0]}), &json!({})));
 }

@@ -46,7 +46,8 @@ test("the members of a streams group show their standby tasks", async () => {
   // No client for Node.js has this protocol. The broker's own response is tested in integration/cli/groups.rs.
   await page.route("**/api/group?*", async (route) => {
     const member = { member: "m", client: "thread-1", host: "here", assignment: { orders: [0, 1] }, standby: { orders: [2] } };
-    await route.fulfill({ json: { ...(await (await route.fetch()).json()), type: "streams", members: [member] } });
+    const [group] = await (await route.fetch()).json();
+    await route.fulfill({ json: [{ ...group, type: "streams", members: [member] }] });
   });
   await page.goto(`${broker.url}/#/groups/counts`);
   await sees(page, /Partitions\s+Standby\s+Member\s+thread-1\s+here\s+orders: 0, 1\s+orders: 2/);

@@ -6,6 +6,9 @@ use harness::eventually;
 use harness::groups::streams::{Member, reading};
 use harness::program::ketcd;
 use ketcd::client::BrokerConn;
+use ketcd::client::messages::MetadataRequest;
+use ketcd::client::messages::metadata_request::MetadataRequestTopic;
+use ketcd::client::requests::topic_name;
 use ketcd::protocol::error::ErrorCode;
 use ketcd::protocol::messages::streams_group::{InternalTopic, StreamsGroupDescribe, Subtopology};
 use serde_json::{Value, json};
@@ -154,7 +157,37 @@ async fn feature_level_turns_the_protocol_off_and_on() {
     assert!(refused.message.unwrap().contains("ketcd cluster features streams.version=1"));
 
     run(&broker, "cluster features streams.version=1").await;
-    until_each_has(&mut [member], &mut peer, (4, 0)).await;
+    until_each_has(std::slice::from_mut(&mut member), &mut peer, (4, 0)).await;
+
+    member.next.epoch = -1;
+    member.beat(&mut peer).await;
+    run(&broker, "cluster features streams.version=0").await;
+    assert_eq!(run_for_json(&broker, "group describe app").await[0]["state"], "Empty");
+    run(&broker, "group delete app --yes").await;
+    assert_eq!(run_for_json(&broker, "group list").await, json!([]));
+    broker.stop().await;
+}
+
+#[tokio::test]
+async fn deleted_changelog_comes_back_with_its_settings_although_a_producer_asks_for_it_first() {
+    let data = harness::directory();
+    let broker = OwnBroker::start(data.path(), &NO_DELAYS[..2]).await;
+    groups_are_served(&broker.address).await;
+    let mut peer = connect(&broker.address).await;
+    create_topic(&mut peer, "orders", 1, &[]).await;
+    let mut part = stateful();
+    part.changelogs[0].name = "app-counts-changelog".into();
+    let mut members = [Member::new("app", part)];
+    until_each_has(&mut members, &mut peer, (1, 0)).await;
+
+    run(&broker, "topic delete app-counts-changelog --yes").await;
+    let asked = MetadataRequestTopic::default().with_name(Some(topic_name("app-counts-changelog")));
+    let metadata = peer.call(&MetadataRequest::default().with_topics(Some(vec![asked]))).await.unwrap();
+    assert_eq!(metadata.topics[0].error_code, ErrorCode::UnknownTopicOrPartition.code());
+
+    statuses(&mut members[0], &mut peer).await;
+    assert!(run(&broker, "topic describe app-counts-changelog").await.contains("compact"));
+    assert!(run(&broker, "group describe app").await.contains("an internal topic is missing"));
     broker.stop().await;
 }
 
