@@ -43,6 +43,11 @@ impl Clusters {
 
     /// Fails if the target cannot have mirrors.
     pub async fn check_target(&mut self) -> Outcome {
+        self.check_feature(MIRROR_VERSION).await
+    }
+
+    /// Fails if `feature` is at level 0 in the target.
+    pub(crate) async fn check_feature(&mut self, feature: &str) -> Outcome {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(CLIENT_ID))
             .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
@@ -50,17 +55,17 @@ impl Clusters {
         if response
             .finalized_features
             .iter()
-            .any(|it| it.name.as_str() == MIRROR_VERSION && it.max_version_level > 0)
+            .any(|it| it.name.as_str() == feature && it.max_version_level > 0)
         {
             return Ok(());
         }
 
-        let error = Error::failure(format!("the target lacks the feature {MIRROR_VERSION}"))
-            .at(self.target.address());
-        if response.supported_features.iter().any(|it| it.name.as_str() == MIRROR_VERSION) {
-            return Err(error.help(format!(
-                "when all brokers run this version: ketcd cluster features {MIRROR_VERSION}=1"
-            )));
+        let error =
+            Error::failure(format!("the target lacks the feature {feature}")).at(self.target.address());
+        if response.supported_features.iter().any(|it| it.name.as_str() == feature) {
+            return Err(
+                error.help(format!("when all brokers run this version: ketcd cluster features {feature}=1"))
+            );
         }
         Err(error.help("-b must name a cluster of ketcd 0.7.0 or later, and --from the cluster to copy"))
     }

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use ketcd_metadata::features::STREAMS_VERSION;
 use ketcd_operations::group::list::{ListedGroup, list};
 use ketcd_operations::group::members::describe_many;
 use ketcd_operations::prelude::*;
@@ -39,6 +40,7 @@ impl AffectedGroups {
         listed.retain(has_offsets);
 
         let affected = Vec::from_iter(&listed);
+        check_protocols(clusters, &affected).await?;
         check_unused(&mut clusters.target, &affected).await?;
         let mut in_target = of_all(groups::read(&mut clusters.target, Side::Target, &affected, ends).await)?;
         let mut at_source =
@@ -134,6 +136,17 @@ pub async fn are_assigned(source: &mut Cluster, groups: &[&ListedGroup], ends: &
         (name, is_assigned)
     });
     described.collect()
+}
+
+/// Fails if the target would refuse the members of one of the `affected` groups.
+async fn check_protocols(clusters: &mut Clusters, affected: &[&ListedGroup]) -> Outcome {
+    let Some(streams) = affected.iter().find(|it| it.kind.eq_ignore_ascii_case("streams")) else {
+        return Ok(());
+    };
+    clusters.check_feature(STREAMS_VERSION).await.map_err(|error| {
+        let group = &streams.group;
+        Error { cause: format!("streams group {group:?} cannot move: {}", error.cause), ..error }
+    })
 }
 
 /// Fails if one of the `affected` groups has members in the target.

@@ -70,6 +70,9 @@ fn streams_group_moves_with_its_offsets_and_settings_once_its_members_have_left(
 
     member.next.epoch = -1;
     block_on(async { member.beat(&mut pair.source.peer().await).await });
+    run(&pair.target, "cluster features streams.version=0").ok();
+    assert_fails(pair.mirror("promote orders --quiet-for 0s"), "ketcd cluster features streams.version=1");
+    run(&pair.target, "cluster features streams.version=1").ok();
     pair.mirror("promote orders --quiet-for 0s").ok();
     block_on(streams::join(&pair.target, "app", "orders"));
     assert_eq!(committed(&pair.target, "app"), Some(1));
