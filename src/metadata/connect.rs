@@ -12,6 +12,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::changes::audit;
 use super::changes::producer_ids::ProducerIds;
+use super::changes::shared_requests::SharedRequests;
 use super::context::EtcdContext;
 use super::error::MetadataError;
 use super::etcd::certificates::{self, EtcdCertificates};
@@ -37,13 +38,17 @@ impl Metadata {
         Box::pin(async move {
             let session =
                 Session::new(options.clock.clone(), options.registration.clone(), options.data_may_be_lost);
+            let session = Arc::new(session);
+            let connector = Connector::new(options.connection.clone())?;
+            let (requests, send_requests) = SharedRequests::new(connector.clone(), Arc::clone(&session));
             let context = EtcdContext {
-                connector: Connector::new(options.connection.clone())?,
+                connector,
                 keys: options.keys(),
                 cell: Arc::default(),
-                session: Arc::new(session),
+                session,
                 counters: Arc::default(),
                 key_locks: Arc::default(),
+                requests,
                 clock: options.clock.clone(),
             };
             let maintenance_options = options.maintenance;
@@ -80,6 +85,7 @@ impl Metadata {
                 return Err(MetadataError::Unreachable { why, since: FIRST_IMAGE_TIMEOUT });
             }
 
+            task::spawn_on(&runtime, send_requests);
             let audit = audit::writer::Queue::default();
             let audit_writer = Task { closing: CancellationToken::new(), ended: CancellationToken::new() };
             let written = audit_writer.ended.clone().drop_guard();

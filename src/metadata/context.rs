@@ -6,6 +6,7 @@ use ketcd_base::types::Clock;
 use parking_lot::Mutex;
 
 use super::changes::key_locks::KeyLocks;
+use super::changes::shared_requests::SharedRequests;
 use super::etcd::client::Connector;
 use super::keys::Keys;
 use super::session::Session;
@@ -20,6 +21,7 @@ pub(super) struct EtcdContext {
     pub session: Arc<Session>,
     pub counters: Arc<Mutex<MetadataCounters>>,
     pub key_locks: Arc<KeyLocks>,
+    pub requests: SharedRequests,
     pub clock: Clock,
 }
 

@@ -5,11 +5,10 @@
 //!
 //! Changes of the same key do not make each other fail. Each broker serializes its own changes of a key. A
 //! change that loses against another broker is decided again without a limit: each such conflict means that
-//! another change has succeeded.
+//! another change has succeeded. Concurrent changes of different keys travel together ([`shared_requests`]).
 
 pub(super) mod audit;
 pub(super) mod brokers;
-mod combined;
 pub(super) mod configs;
 pub(super) mod key_locks;
 pub(super) mod mirrors;
@@ -17,6 +16,7 @@ mod new_partitions;
 pub(super) mod partitions;
 pub(super) mod producer_ids;
 pub(super) mod sequence;
+pub(super) mod shared_requests;
 pub(super) mod topics;
 
 use std::sync::Arc;
@@ -179,19 +179,13 @@ impl EtcdContext {
     /// A linearizable read of one key, and its revision. Fails immediately during an outage.
     async fn read(&self, key: &[u8]) -> Result<(Option<Stored>, i64), MetadataError> {
         self.session.check_reachable()?;
-        let read = self.connector.read(key.to_vec()).await;
-        // The supervisor checks immediately whether etcd is reachable.
-        read.inspect_err(|_| self.session.wake.notify_one()).map_err(Into::into)
+        self.requests.read(key.to_vec()).await
     }
 
     /// Sends a change. Fails immediately during an outage.
     async fn submit(&self, txn: GuardedTxn) -> Result<TxnOutcome, MetadataError> {
         self.session.check_reachable()?;
-        let outcome = self.connector.submit(txn).await;
-        if matches!(outcome, Ok(TxnOutcome::Unknown { .. }) | Err(MetadataError::Unreachable { .. })) {
-            self.session.wake.notify_one();
-        }
-        outcome
+        self.requests.write(txn).await
     }
 
     /// Waits until this broker's image contains the change made at `revision`.

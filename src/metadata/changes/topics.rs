@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 use std::sync::Arc;
 
+use futures_util::{StreamExt as _, stream};
 use ketcd_base::types::mirror::MirrorMark;
 use ketcd_base::types::{BrokerId, LeaderEpoch, Millis, TopicId, TopicName};
 
@@ -21,6 +22,8 @@ use crate::txn::{Guard, GuardedTxn, builders};
 
 /// Maximum number of ISRs in the value of a deleted topic, whose size is limited.
 const UNDO_ISRS_MAX: usize = 500;
+/// The most steps of one [`Metadata::advance_deletions`] that are in progress at the same time.
+const CONCURRENT_STEPS_MAX: usize = 512;
 
 /// A topic to create, with its replicas already placed.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -99,8 +102,7 @@ impl Metadata {
         .await
     }
 
-    /// Makes one step in the deletion of each topic. The steps share transactions, but each has its own
-    /// result.
+    /// Makes one step in the deletion of each topic, and returns the result of each step.
     pub async fn advance_deletions(
         &self,
         steps: BTreeMap<TopicId, DeletionStep>,
@@ -130,7 +132,11 @@ impl Metadata {
                 DeletionStep::Removed => Ok(edit(topic, now, |value| value.remaining.retain(|id| *id != me))),
                 DeletionStep::Finish => finish_deletion(topic, controller_guard(&session, now)?, now),
             };
-            Ok(context.change_topics(&to_advance, &decide).await)
+            let (context, decide) = (&context, &decide);
+            let advanced = stream::iter(to_advance).map(|(topic, step)| async move {
+                (topic, context.change(&Key::TopicById(topic), |now| decide(topic, step, now)).await)
+            });
+            Ok(advanced.buffer_unordered(CONCURRENT_STEPS_MAX).collect().await)
         };
 
         let results = self.run(advance).await.and_then(|results| results);

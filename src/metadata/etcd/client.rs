@@ -3,12 +3,13 @@
 //! The defaults of the client crate are unsuitable: without keep-alive and timeouts a frozen server is never
 //! detected, and responses above 4 MiB are refused.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::time::Duration;
 
 use etcd_client::{
-    Channel, Client, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, WatchOptions,
-    WatchResponse, WatchStream,
+    Channel, Client, Error, GetOptions, GetResponse, LeaseKeepAliveStream, LeaseKeeper, Txn, TxnOp,
+    TxnOpResponse, TxnResponse, WatchOptions, WatchResponse, WatchStream,
 };
 use futures_util::future::{BoxFuture, TryFutureExt as _};
 use ketcd_base::net;
@@ -28,6 +29,8 @@ use crate::txn::{GuardedTxn, Stored, TxnOutcome};
 /// Largest response accepted from etcd. Pages are much smaller, but one of our own Txns or a watch response
 /// under load may be larger.
 const DECODED_BYTES_MAX: usize = 64 << 20;
+/// The most keys in [`Connector::read_all`]. The response has room for this many of the largest values.
+pub(crate) const READ_KEYS_MAX: usize = 60;
 
 /// A connection that is opened on first use and moves to the next endpoint when one fails. Cheap to clone.
 /// Belongs to the runtime on which it is first used.
@@ -419,6 +422,18 @@ impl Connector {
         Ok((response.kvs().first().map(Stored::from), revision))
     }
 
+    /// A linearizable read of several keys. Returns those that exist, and the revision of the header.
+    pub(crate) async fn read_all(&self, keys: BTreeSet<Vec<u8>>) -> Result<(Vec<Stored>, i64), CallError> {
+        if let (Some(only), 1) = (keys.first(), keys.len()) {
+            let (found, revision) = self.read(only.clone()).await?;
+            return Ok((Vec::from_iter(found), revision));
+        }
+
+        let request = Txn::new().and_then(Vec::from_iter(keys.into_iter().map(|key| TxnOp::get(key, None))));
+        let response = self.query(|client| send_txn(&client, request.clone())).await?;
+        Ok((found_by(&response), response.header().map_or(0, etcd_client::ResponseHeader::revision)))
+    }
+
     /// Whether a Kubernetes control plane uses this etcd.
     pub async fn holds_kubernetes(&self) -> Result<bool, MetadataError> {
         const REGISTRY: &[u8] = b"/registry/";
@@ -440,24 +455,13 @@ impl Connector {
             txn.check()?;
             let what = txn.what.clone();
             let request = txn.into_request();
-            let call = self.call(|client: Client| {
-                let request = request.clone();
-                let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
-                async move { client.txn(request).await }
-            });
-            match call.await {
+            match self.call(|client| send_txn(&client, request.clone())).await {
                 Ok(txn) => {
                     let revision = txn.header().map_or(0, etcd_client::ResponseHeader::revision);
                     if txn.succeeded() {
                         return Ok(TxnOutcome::Applied { revision });
                     }
-                    let mut found = Vec::new();
-                    for response in txn.op_responses() {
-                        if let etcd_client::TxnOpResponse::Get(get) = response {
-                            found.extend(get.kvs().iter().map(Stored::from));
-                        }
-                    }
-                    Ok(TxnOutcome::Rejected { revision, found })
+                    Ok(TxnOutcome::Rejected { revision, found: found_by(&txn) })
                 }
                 Err(CallError::Transient { why, changed_nothing: false }) => Ok(TxnOutcome::Unknown { why }),
                 Err(error) => Err(error.about(&what)),
@@ -515,6 +519,22 @@ impl Connector {
         })
         .await
     }
+}
+
+fn send_txn(client: &Client, request: Txn) -> impl Future<Output = Result<TxnResponse, Error>> + use<> {
+    let mut client = client.kv_client().max_decoding_message_size(DECODED_BYTES_MAX);
+    async move { client.txn(request).await }
+}
+
+/// The keys that the reads of a transaction have found.
+fn found_by(txn: &TxnResponse) -> Vec<Stored> {
+    let mut found = Vec::new();
+    for response in txn.op_responses() {
+        if let TxnOpResponse::Get(get) = response {
+            found.extend(get.kvs().iter().map(Stored::from));
+        }
+    }
+    found
 }
 
 #[cfg(test)]

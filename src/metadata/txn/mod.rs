@@ -58,6 +58,11 @@ impl Guard {
         }
     }
 
+    /// Whether it compares all keys with a prefix.
+    pub const fn is_of_prefix(&self) -> bool {
+        matches!(self, Self::NoneCreatedAfter(..))
+    }
+
     /// Whether the guard holds if etcd has `stored` for its key; `None`: the key does not exist. A guard of a
     /// prefix must hold for each of its keys.
     pub fn holds(&self, stored: Option<&Stored>) -> bool {
@@ -93,6 +98,16 @@ pub enum Operation {
         /// The end, exclusive; empty: only `from`.
         to: Vec<u8>,
     },
+}
+
+impl Operation {
+    /// The first key that it changes, and the end as in [`Operation::DeleteRange`].
+    fn range(&self) -> (&[u8], &[u8]) {
+        match self {
+            Self::Put { key, .. } => (key, &[]),
+            Self::DeleteRange { from, to } => (from, to),
+        }
+    }
 }
 
 /// A change that is applied as a whole if all guards hold, and otherwise not applied.
@@ -226,9 +241,31 @@ impl GuardedTxn {
 
     /// Adds the guards and operations of another change.
     pub fn append(&mut self, other: Self) {
-        self.guards.extend(other.guards);
-        self.guards.dedup();
+        for guard in other.guards {
+            if !self.guards.contains(&guard) {
+                self.guards.push(guard);
+            }
+        }
         self.operations.extend(other.operations);
+    }
+
+    /// Whether it compares or changes a key that `earlier` changes. It cannot be appended then: etcd checks
+    /// all guards before the first operation, and refuses to change a key twice.
+    pub fn depends_on(&self, earlier: &Self) -> bool {
+        let compares_changed = |guard: &Guard| {
+            let end = if guard.is_of_prefix() { prefix_end(guard.key()) } else { Vec::new() };
+            earlier.changes_in((guard.key(), &end))
+        };
+        self.guards.iter().any(compares_changed)
+            || self.operations.iter().any(|operation| earlier.changes_in(operation.range()))
+    }
+
+    /// Whether it changes a key in `range`, which has the form of [`Operation::range`].
+    fn changes_in(&self, range: (&[u8], &[u8])) -> bool {
+        let reaches =
+            |(from, to): (&[u8], &[u8]), key: &[u8]| if to.is_empty() { key <= from } else { key < to };
+        let mut own = self.operations.iter().map(Operation::range);
+        own.any(|own| reaches(own, range.0) && reaches(range, own.0))
     }
 
     /// Checks the limits of one Txn.

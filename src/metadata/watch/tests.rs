@@ -15,6 +15,7 @@ use tokio_util::sync::CancellationToken;
 
 use super::ImageWatcher;
 use super::responses::End;
+use crate::changes::shared_requests::SharedRequests;
 use crate::context::EtcdContext;
 use crate::etcd::client::Connector;
 use crate::image::apply::{Change, KeyEvent};
@@ -56,11 +57,14 @@ impl Fixture {
             resync_interval: NEVER,
             ..MetadataOptions::new(connection, "test", BrokerImage::default(), state_dir.path().to_owned())
         };
+        let connector = Connector::new(options.connection.clone()).unwrap();
+        let session = Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false));
         let context = EtcdContext {
-            connector: Connector::new(options.connection.clone()).unwrap(),
+            requests: SharedRequests::new(connector.clone(), Arc::clone(&session)).0,
+            connector,
             keys: options.keys(),
             cell: Arc::default(),
-            session: Arc::new(Session::new(options.clock.clone(), options.registration.clone(), false)),
+            session,
             counters: Arc::default(),
             key_locks: Arc::default(),
             clock: options.clock.clone(),

@@ -23,6 +23,7 @@ crate::on_every_server!(
     twenty_writers_create_topics_at_once,
     deletions_share_transactions_and_each_has_its_own_result,
     topics_that_two_brokers_delete_at_once_are_deleted_once,
+    change_whose_guard_fails_does_not_fail_those_that_share_its_transaction,
     twenty_concurrent_creations_of_one_name_create_one_topic,
     concurrent_changes_of_one_configuration_through_two_brokers_are_all_kept,
     restarted_broker_sends_ballots_for_all_its_partitions,
@@ -106,8 +107,26 @@ async fn deletions_share_transactions_and_each_has_its_own_result(server: &mut S
     let mut results = metadata.advance_deletions(deletions(&topics)).await;
     assert!(matches!(results.remove(&unknown), Some(Err(MetadataError::NotFound { .. }))));
     let revisions: BTreeSet<_> = results.into_values().map(Result::unwrap).collect();
-    assert_eq!(revisions.len(), 3);
+    assert!(revisions.len() < 10, "{revisions:?}");
     assert_eq!(metadata.image().topic_names.values().collect::<Vec<_>>(), [&kept]);
+}
+
+async fn change_whose_guard_fails_does_not_fail_those_that_share_its_transaction(server: &mut Server) {
+    let brokers = [Broker::start(&server.endpoint(), 1).await];
+    let metadata = &brokers[0].metadata;
+    created_topics(&brokers, 90).await;
+    // The topics from `t90` on do not exist, which only etcd notices.
+    let entity = |number| ConfigEntity::Topic(TopicName::new(&format!("t{number}")).unwrap());
+    let set = |_: &_| Ok::<_, MetadataError>(BTreeMap::from([("retention.ms".to_owned(), "1".to_owned())]));
+    let results = join_all((0..100).rev().map(|number| metadata.alter_config(entity(number), set))).await;
+
+    let (missing, existing) = results.split_at(10);
+    assert!(
+        missing.iter().all(|result| matches!(result, Err(MetadataError::NotFound { .. }))),
+        "{missing:?}"
+    );
+    assert!(existing.iter().all(Result::is_ok), "{existing:?}");
+    assert!((0..100).all(|number| metadata.image().config(&entity(number)).is_some() == (number < 90)));
 }
 
 async fn topics_that_two_brokers_delete_at_once_are_deleted_once(server: &mut Server) {
