@@ -1,7 +1,7 @@
 //! CreateAcls (key 30), DescribeAcls (key 29) and DeleteAcls (key 31), all v1-3: the ACLs, which are stored
 //! in etcd. Without an authorizer they return SECURITY_DISABLED, as in Kafka.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 
 use kafka_protocol::messages::create_acls_request::AclCreation;
 use kafka_protocol::messages::create_acls_response::AclCreationResult;
@@ -14,8 +14,9 @@ use kafka_protocol::messages::{
 };
 use kafka_protocol::protocol::StrBytes;
 use ketcd_base::types::MaybeFuture;
+use ketcd_broker::auth::acls::Failures;
 use ketcd_broker::errors::ApiError;
-use ketcd_broker::requests::elements::{Deadline, each, let_others_run};
+use ketcd_broker::requests::elements::{Deadline, let_others_run};
 use ketcd_protocol::error::ErrorCode;
 use ketcd_security::authorizer::{
     Acl, AclEntry, AclFilter, CLUSTER, NameFilter, Operation, PatternType, Permission, ResourcePattern,
@@ -34,27 +35,18 @@ impl AsyncApi for CreateAclsRequest {
         let allowed = check(&context, &access, Operation::Alter);
         let acls = self.creations.iter().map(|creation| allowed.clone().and_then(|()| created(creation)));
         let acls: Vec<Result<Acl, ApiError>> = acls.collect();
-        let mut by_resource: BTreeMap<ResourcePattern, BTreeSet<AclEntry>> = BTreeMap::new();
-        for (resource, entry) in acls.iter().flatten() {
-            by_resource.entry(resource.clone()).or_default().insert(entry.clone());
-        }
-        let who = context.who();
+        let valid = acls.iter().flatten().cloned().collect();
         let deadline = Deadline::without_timeout();
-        let created = each(by_resource, |(resource, entries)| async {
-            let created = async {
-                deadline.start_element()?;
-                context.broker.auth.create_acls(resource.clone(), entries, &who).await
-            };
-            let error = created.await.err()?;
-            Some((resource, error))
-        });
-        let failed: BTreeMap<_, _> = created.await.into_iter().flatten().collect();
+        let failures = context.broker.auth.create_acls(&valid, &context.who(), deadline).await;
         let results = acls.into_iter().map(|acl| {
-            let outcome = acl.and_then(|(resource, _)| failed.get(&resource).cloned().map_or(Ok(()), Err));
-            with_outcome!(AclCreationResult::default(), outcome)
+            with_outcome!(AclCreationResult::default(), acl.and_then(|acl| outcome(&acl, &failures)))
         });
         CreateAclsResponse::default().with_results(results.collect())
     }
+}
+
+fn outcome(acl: &Acl, failures: &Failures) -> Result<(), ApiError> {
+    failures.get(acl).cloned().map_or(Ok(()), Err)
 }
 
 /// Whether the client may do `operation` on the ACLs.
@@ -102,32 +94,53 @@ impl AsyncApi for DeleteAclsRequest {
 
     async fn handle(self, context: RequestContext, access: Access) -> Self::Response {
         let deadline = Deadline::without_timeout();
-        let mut results = Vec::with_capacity(self.filters.len());
+        let prepared = prepare_deletion(&context, &access).await;
+        let mut all = BTreeSet::new();
+        let mut by_filter = Vec::with_capacity(self.filters.len());
         for filter in &self.filters {
             let_others_run().await;
-            let result = DeleteAclsFilterResult::default();
-            results.push(match delete(&context, &access, filter, deadline).await {
-                Ok(deleted) => result.with_matching_acls(deleted.iter().map(matching).collect()),
-                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
-            });
+            by_filter.push(prepared.clone().and_then(|()| select(&context, filter, deadline, &mut all)));
         }
-        DeleteAclsResponse::default().with_filter_results(results)
+
+        let failures = context.broker.auth.delete_acls(&all, &context.who(), deadline).await;
+        let matching = |acl: &Acl| with_outcome!(matching(acl), outcome(acl, &failures));
+        let results = by_filter.into_iter().map(|selected| {
+            let result = DeleteAclsFilterResult::default();
+            match selected {
+                Ok(acls) => result.with_matching_acls(acls.iter().map(matching).collect()),
+                Err(error) => result.with_error_code(error.code.code()).with_error_message(error.text()),
+            }
+        });
+        DeleteAclsResponse::default().with_filter_results(results.collect())
     }
 }
 
-async fn delete(
+/// Checks the client's permission, and waits for the ACLs that another broker has just created.
+async fn prepare_deletion(context: &RequestContext, access: &Access) -> Result<(), ApiError> {
+    check(context, access, Operation::Alter)?;
+    Ok(context.broker.cx.metadata.catch_up().await?)
+}
+
+/// Adds the ACLs that `filter` selects to `all`. Returns those that no earlier filter has selected.
+fn select(
     context: &RequestContext,
-    access: &Access,
     filter: &DeleteAclsFilter,
     deadline: Deadline,
+    all: &mut BTreeSet<Acl>,
 ) -> Result<Vec<Acl>, ApiError> {
-    check(context, access, Operation::Alter)?;
     let names = [&filter.resource_name_filter, &filter.principal_filter, &filter.host_filter];
     let codes =
         [filter.resource_type_filter, filter.pattern_type_filter, filter.operation, filter.permission_type];
     let filter = filter_of(names, codes)?;
     deadline.start_element()?;
-    Ok(context.broker.auth.delete_acls(&filter, &context.who()).await?)
+
+    let selected = context
+        .broker
+        .auth
+        .acls(&filter)
+        .into_iter()
+        .flat_map(|(resource, entries)| entries.into_iter().map(move |entry| (resource.clone(), entry)));
+    Ok(selected.filter(|acl| all.insert(acl.clone())).collect())
 }
 
 fn matching(acl: &Acl) -> DeleteAclsMatchingAcl {

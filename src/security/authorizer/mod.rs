@@ -95,7 +95,7 @@ pub const CLUSTER: &str = "kafka-cluster";
 /// Every resource, principal's name or host.
 pub const ANY: &str = "*";
 /// Every principal.
-const ANY_USER: &str = "User:*";
+pub const ANY_USER: &str = "User:*";
 
 /// The resources that ACLs apply to.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
@@ -420,6 +420,12 @@ impl AclFilter {
                 }
                 NameFilter::Matching(name) => resource.matches(name),
             }
+    }
+
+    /// The resource, if the filter can select only that one.
+    pub fn only_resource(&self) -> Option<ResourcePattern> {
+        let NameFilter::Exactly(pattern, Some(name)) = &self.name else { return None };
+        Some(ResourcePattern { kind: self.kind?, pattern: *pattern, name: name.clone() })
     }
 
     /// Whether an ACL of a selected resource is selected.
