@@ -6,7 +6,7 @@
 //! 1. [`files`] reads the files, and returns the [`Desired`] state. [`documents`] defines their format.
 //! 2. [`current`] reads what the cluster has.
 //! 3. [`plan`] compares the two states, and lists the changes.
-//! 4. [`changes`] carries the plan out.
+//! 4. [`changes`] carries the plan out, with the requests of `requests`.
 //!
 //! [`owners`] tracks who lists each object in their files, and so what `--prune` may delete. [`export`] goes
 //! the other way, and writes what a cluster has as documents.
@@ -29,6 +29,7 @@ pub mod owners;
 pub mod plan;
 mod prune;
 mod remarks;
+mod requests;
 pub mod subject;
 #[cfg(test)]
 mod tests;

@@ -16,7 +16,7 @@ use ketcd_config::registry;
 use ketcd_config::value::is_true;
 use ketcd_metadata::tiers;
 use ketcd_security::Secret;
-use ketcd_security::authorizer::{Acl, Permission};
+use ketcd_security::authorizer::{ANY_USER, Acl, Permission};
 use ketcd_security::sasl::scram::Hash;
 use serde::Serialize;
 
@@ -50,6 +50,9 @@ pub struct Change {
     /// The cluster has not refused it, but its topic is left alone: see [`Plan::leave_topics_alone`].
     #[serde(skip)]
     pub(super) is_left_alone: bool,
+    /// The id of the topic that it has created.
+    #[serde(skip)]
+    pub(super) topic_id: Option<String>,
 }
 
 /// The request that makes a change.
@@ -85,6 +88,7 @@ impl Change {
             step,
             is_pruned: false,
             is_left_alone: false,
+            topic_id: None,
         }
     }
 
@@ -147,7 +151,28 @@ impl Change {
         if self.is_of_broker_config() {
             return other.is_of_broker_config() || (self.is_of_topic_default() && other.may_override(self));
         }
-        alter_same_topic(self, other) || (self.is_topic_config(Action::Remove) && other.is_of_broker_config())
+        alter_same_topic(self, other)
+            || (self.is_topic_config(Action::Remove) && other.is_of_broker_config())
+            || self.may_grant_too_much_without(other)
+    }
+
+    /// Whether it opens something for a principal, and `other` may be meant to keep a part of that closed.
+    fn may_grant_too_much_without(&self, other: &Self) -> bool {
+        let opens = match &self.step {
+            Step::CreateAcl((_, entry)) if entry.permission == Permission::Allow => entry,
+            Step::DeleteAcl((_, entry)) if entry.permission == Permission::Deny => entry,
+            _ => return false,
+        };
+        let closes = match &other.step {
+            Step::CreateAcl((_, entry)) if entry.permission == Permission::Deny => entry,
+            Step::DeleteAcl((_, entry)) if entry.permission == Permission::Allow => entry,
+            _ => return false,
+        };
+        // A new grant does not depend on the removal of another one.
+        if opens.permission == Permission::Allow && closes.permission == Permission::Allow {
+            return false;
+        }
+        opens.principal == closes.principal || [opens, closes].iter().any(|it| it.principal == ANY_USER)
     }
 
     /// Whether it gives a topic a value that may be meant to keep the new `default` away from that topic.

@@ -170,9 +170,8 @@ async fn add(cluster: &mut Cluster, args: &AclsArgs) -> Outcome {
     for resource in args.resources() {
         let entries = args.entries(resource.kind);
         print("Adding", &resource, &entries)?;
-        for entry in entries {
-            acls::create(&mut cluster.first, &(resource.clone(), entry)).await?;
-        }
+        let new = Vec::from_iter(entries.into_iter().map(|entry| (resource.clone(), entry)));
+        acls::create(&mut cluster.first, &new).await?;
     }
     Ok(())
 }
@@ -181,9 +180,9 @@ async fn remove(cluster: &mut Cluster, args: &AclsArgs) -> Outcome {
     let removes_all = args.allow_principal.is_empty() && args.deny_principal.is_empty();
     for (resource, entries) in current(cluster, args).await? {
         let named = args.entries(resource.kind);
-        for entry in entries.into_iter().filter(|entry| removes_all || named.contains(entry)) {
-            acls::delete(&mut cluster.first, &(resource.clone(), entry)).await?;
-        }
+        let removed = entries.into_iter().filter(|entry| removes_all || named.contains(entry));
+        let removed = Vec::from_iter(removed.map(|entry| (resource.clone(), entry)));
+        acls::delete(&mut cluster.first, &removed).await?;
     }
     Ok(())
 }

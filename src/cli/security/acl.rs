@@ -189,11 +189,12 @@ async fn add(args: AddArgs) -> Outcome {
     let pattern = if args.prefixed { PatternType::Prefixed } else { PatternType::Literal };
     let permission = if args.deny { Permission::Deny } else { Permission::Allow };
     let resource = ResourcePattern { kind, pattern, name: name.to_owned() };
-    for operation in args.operation.iter().copied() {
+    let new = args.operation.iter().map(|&operation| {
         let entry =
             AclEntry { principal: principal(&args.user), host: args.host.clone(), operation, permission };
-        acls::create(&mut cluster.first, &(resource.clone(), entry)).await?;
-    }
+        (resource.clone(), entry)
+    });
+    acls::create(&mut cluster.first, &Vec::from_iter(new)).await?;
     let operations = args.operation.iter().map(word).collect::<Vec<_>>().join(", ");
     output::line(format!("{} {operations} on {} {name} for {}", word(&permission), word(&kind), args.user))
 }
@@ -226,7 +227,7 @@ async fn delete(args: DeleteArgs) -> Outcome {
     let mut deleted = 0;
     if !selected.is_empty() {
         confirm(args.yes, &format!("delete {} of {}", count(selected.len(), "ACL"), args.user))?;
-        deleted = acls::delete_all(&mut cluster.first, &selected).await?;
+        deleted = acls::delete(&mut cluster.first, &selected).await?;
     }
     output::line(format!("deleted {}", count(deleted, "ACL")))
 }

@@ -175,8 +175,8 @@ async fn unset(args: UnsetArgs) -> Outcome {
 }
 
 async fn alter(cluster: &mut Cluster, entity: &EntityArgs, operations: Vec<(&str, Option<f64>)>) -> Outcome {
-    quotas::alter(&mut cluster.first, &entity.get(), &operations, false).await?;
     let names: Vec<&str> = operations.iter().map(|(name, _)| *name).collect();
+    quotas::alter(&mut cluster.first, &entity.get(), operations).await?;
     output::line(format!("changed {}", names.join(", ")))
 }
 

@@ -4,10 +4,11 @@ use ketcd_security::authorizer::{
     Acl, AclEntry, Operation, PatternType, Permission, ResourcePattern, ResourceType,
 };
 
-use super::{AdminError, text};
+use super::{AdminError, Results, text};
 use crate::BrokerConn;
 use crate::messages::create_acls_request::AclCreation;
 use crate::messages::delete_acls_request::DeleteAclsFilter;
+use crate::messages::delete_acls_response::DeleteAclsFilterResult;
 use crate::messages::{CreateAclsRequest, DeleteAclsRequest, DescribeAclsRequest};
 
 /// The filter code that matches every value.
@@ -54,26 +55,29 @@ pub async fn list(peer: &mut BrokerConn, filter: &Filter<'_>) -> Result<Vec<Acl>
     Ok(rules.collect())
 }
 
-pub async fn create(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> {
-    let (resource, entry) = acl;
-    let creation = AclCreation::default()
+/// Creates ACLs with one request. After an error, some of them may exist.
+pub async fn create(peer: &mut BrokerConn, acls: &[Acl]) -> Result<(), AdminError> {
+    create_each(peer, acls).await?.into_iter().collect()
+}
+
+/// Creates ACLs with one request.
+pub async fn create_each(peer: &mut BrokerConn, acls: &[Acl]) -> Result<Results, AdminError> {
+    let request = CreateAclsRequest::default().with_creations(acls.iter().map(creation).collect());
+    let created = peer.call(&request).await?.results;
+    let results =
+        (0..acls.len()).map(|index| created.get(index).map(|it| (it.error_code, &it.error_message)));
+    Ok(results.map(|result| peer.check_element("the ACL was not added", result)).collect())
+}
+
+fn creation((resource, entry): &Acl) -> AclCreation {
+    AclCreation::default()
         .with_resource_type(resource.kind.code())
         .with_resource_name(text(&resource.name))
         .with_resource_pattern_type(resource.pattern.code())
         .with_principal(text(&entry.principal))
         .with_host(text(&entry.host))
         .with_operation(entry.operation.code())
-        .with_permission_type(entry.permission.code());
-    let response = peer.call(&CreateAclsRequest::default().with_creations(vec![creation])).await?;
-    response
-        .results
-        .iter()
-        .try_for_each(|it| peer.check("the ACL was not added", it.error_code, &it.error_message))
-}
-
-/// Deletes exactly this ACL.
-pub async fn delete(peer: &mut BrokerConn, acl: &Acl) -> Result<(), AdminError> {
-    delete_all(peer, std::slice::from_ref(acl)).await.map(drop)
+        .with_permission_type(entry.permission.code())
 }
 
 /// Returns the filter that selects only this ACL.
@@ -90,16 +94,27 @@ fn exactly(acl: &Acl) -> DeleteAclsFilter {
 }
 
 /// Deletes exactly these ACLs with one request, and returns how many of them existed.
-pub async fn delete_all(peer: &mut BrokerConn, acls: &[Acl]) -> Result<usize, AdminError> {
-    let filters = acls.iter().map(exactly).collect();
-    let response = peer.call(&DeleteAclsRequest::default().with_filters(filters)).await?;
-    let mut deleted = 0;
-    for result in &response.filter_results {
-        peer.check("the ACLs were not deleted", result.error_code, &result.error_message)?;
-        for rule in &result.matching_acls {
-            peer.check("an ACL was not deleted", rule.error_code, &rule.error_message)?;
-            deleted += 1;
-        }
-    }
-    Ok(deleted)
+pub async fn delete(peer: &mut BrokerConn, acls: &[Acl]) -> Result<usize, AdminError> {
+    let deleted = send_deletion(peer, acls).await?;
+    deleted.iter().map(|result| check_deletion(peer, Some(result)).map(|()| result.matching_acls.len())).sum()
+}
+
+/// Deletes exactly these ACLs with one request.
+pub async fn delete_each(peer: &mut BrokerConn, acls: &[Acl]) -> Result<Results, AdminError> {
+    let deleted = send_deletion(peer, acls).await?;
+    Ok((0..acls.len()).map(|index| check_deletion(peer, deleted.get(index))).collect())
+}
+
+async fn send_deletion(
+    peer: &mut BrokerConn,
+    acls: &[Acl],
+) -> Result<Vec<DeleteAclsFilterResult>, AdminError> {
+    let request = DeleteAclsRequest::default().with_filters(acls.iter().map(exactly).collect());
+    Ok(peer.call(&request).await?.filter_results)
+}
+
+fn check_deletion(peer: &BrokerConn, result: Option<&DeleteAclsFilterResult>) -> Result<(), AdminError> {
+    peer.check_element("the ACLs were not deleted", result.map(|it| (it.error_code, &it.error_message)))?;
+    let mut matching = result.into_iter().flat_map(|result| &result.matching_acls);
+    matching.try_for_each(|acl| peer.check("an ACL was not deleted", acl.error_code, &acl.error_message))
 }

@@ -8,7 +8,7 @@ use ketcd_config::key::Key;
 use ketcd_config::registry::{BROKER_KEYS, GROUP_KEYS, TOPIC_KEYS};
 use ketcd_config::{AlterOp, ConfigSource, value};
 
-use super::{AdminError, text};
+use super::{AdminError, Results, text};
 use crate::BrokerConn;
 use crate::messages::incremental_alter_configs_request::{AlterConfigsResource, AlterableConfig};
 use crate::messages::{DescribeConfigsRequest, IncrementalAlterConfigsRequest, describe_configs_request};
@@ -20,7 +20,10 @@ pub const RESOURCE_LIMITS: i8 = 97;
 /// Resources in one DescribeConfigs request.
 const DESCRIBE_BATCH: usize = 1_000;
 /// Resources in one IncrementalAlterConfigs request.
-const ALTER_BATCH: usize = 100;
+const ALTER_BATCH: usize = 1_000;
+
+/// Keys with their new values. `None` removes a value.
+pub type Values<'a> = Vec<(&'a str, Option<&'a str>)>;
 
 /// A resource that has a configuration.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -67,12 +70,9 @@ impl Resource {
             .with_configuration_keys(keys.map(|keys| keys.iter().map(|key| text(key)).collect()))
     }
 
-    /// Builds the request that changes these keys; `None` removes a value.
-    fn change<'a>(
-        &self,
-        values: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
-    ) -> AlterConfigsResource {
-        let changes = values.into_iter().map(|(key, value)| {
+    /// Builds the request that changes these keys.
+    fn change(&self, values: &Values<'_>) -> AlterConfigsResource {
+        let changes = values.iter().map(|&(key, value)| {
             let op = if value.is_some() { AlterOp::Set } else { AlterOp::Delete };
             AlterableConfig::default()
                 .with_name(text(key))
@@ -197,7 +197,7 @@ pub async fn alter<'a>(
     resource: &Resource,
     changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), AdminError> {
-    send(peer, vec![(resource, resource.change(changes))], false).await
+    alter_each(peer, &[(resource, Vec::from_iter(changes))], false).await?.into_iter().collect()
 }
 
 /// Fails where [`alter`] would, and changes nothing.
@@ -206,7 +206,7 @@ pub async fn validate<'a>(
     resource: &Resource,
     changes: impl IntoIterator<Item = (&'a str, Option<&'a str>)>,
 ) -> Result<(), AdminError> {
-    send(peer, vec![(resource, resource.change(changes))], true).await
+    alter_each(peer, &[(resource, Vec::from_iter(changes))], true).await?.into_iter().collect()
 }
 
 /// Changes the configurations of many resources in few requests. `None` removes a value. After an error, some
@@ -216,27 +216,32 @@ pub async fn alter_many(
     changes: &[(Resource, BTreeMap<String, Option<String>>)],
 ) -> Result<(), AdminError> {
     for changes in changes.chunks(ALTER_BATCH) {
-        let mut resources = Vec::new();
-        for (resource, values) in changes {
-            let values = values.iter().map(|(key, value)| (key.as_str(), value.as_deref()));
-            resources.push((resource, resource.change(values)));
-        }
-        send(peer, resources, false).await?;
+        let changes = Vec::from_iter(changes.iter().map(|(resource, values)| {
+            (resource, values.iter().map(|(key, value)| (key.as_str(), value.as_deref())).collect())
+        }));
+        alter_each(peer, &changes, false).await?.into_iter().collect::<Result<(), _>>()?;
     }
     Ok(())
 }
 
-async fn send(
+/// Changes the configurations of several resources with one request.
+pub async fn alter_each(
     peer: &mut BrokerConn,
-    changes: Vec<(&Resource, AlterConfigsResource)>,
+    changes: &[(&Resource, Values<'_>)],
     validate_only: bool,
-) -> Result<(), AdminError> {
-    let (resources, changes): (Vec<_>, Vec<_>) = changes.into_iter().unzip();
-    let request = IncrementalAlterConfigsRequest::default().with_resources(changes);
-    let response = peer.call(&request.with_validate_only(validate_only)).await?;
-    let Some(failed) = response.responses.iter().find(|result| result.error_code != 0) else { return Ok(()) };
-    let resource = resources.iter().find(|resource| resource.name() == failed.resource_name.as_str());
-    let resource = resource.map_or_else(|| failed.resource_name.to_string(), ToString::to_string);
-    let what = format_args!("configuration of {resource} was not changed");
-    peer.check(what, failed.error_code, &failed.error_message)
+) -> Result<Results, AdminError> {
+    let resources = changes.iter().map(|(resource, values)| resource.change(values));
+    let request = IncrementalAlterConfigsRequest::default().with_resources(resources.collect());
+    let altered = peer.call(&request.with_validate_only(validate_only)).await?.responses;
+    let altered = BTreeMap::from_iter(
+        altered
+            .iter()
+            .map(|it| ((it.resource_type, it.resource_name.as_str()), (it.error_code, &it.error_message))),
+    );
+
+    let results = changes.iter().map(|(resource, _)| {
+        let result = altered.get(&(resource.code(), resource.name().as_str())).copied();
+        peer.check_element(format_args!("configuration of {resource} was not changed"), result)
+    });
+    Ok(results.collect())
 }

@@ -28,7 +28,20 @@ impl BrokerConn {
         let message = message.as_ref().map(ToString::to_string).filter(|message| !message.is_empty());
         Err(AdminError::Refused { what: what.to_string(), code, message, by: self.address().to_owned() })
     }
+
+    /// The same for the code and the message of one element of a request, which the response may lack.
+    pub fn check_element(
+        &self,
+        what: impl Display,
+        result: Option<(i16, &Option<StrBytes>)>,
+    ) -> Result<(), AdminError> {
+        let (code, message) = result.unwrap_or((ErrorCode::UnknownServerError.code(), &None));
+        self.check(what, code, message)
+    }
 }
+
+/// The result of each element of a request, in the order of the request.
+pub type Results = Vec<Result<(), AdminError>>;
 
 /// Why an admin request has failed.
 #[derive(Debug, thiserror::Error)]

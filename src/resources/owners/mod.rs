@@ -152,15 +152,15 @@ impl Owners {
         subjects.filter(|subject| self.claim(subject, owner).is_some_and(|claim| claim.listed)).collect()
     }
 
-    /// Adds to `edits` what must be stored after `change` was tried. If the change created a topic,
-    /// `topic_id` is the id of that topic.
-    pub(super) fn after(&self, edits: &mut Edits, owner: &str, change: &Change, topic_id: Option<String>) {
+    /// Adds to `edits` what must be stored after `change` was tried.
+    pub(super) fn after(&self, edits: &mut Edits, owner: &str, change: &Change) {
         let claim = match (change.action, &change.error) {
             _ if change.is_of_topic_config() => return,
             (Action::Change, _) | (Action::Remove, Some(_)) => return,
             (Action::Add, Some(_)) => Some(Claim::listed(None)),
             (Action::Add, None) => {
-                Some(Claim::listed(Some(topic_id.or_else(|| change.new.clone()).unwrap_or_default())))
+                let identity = change.topic_id.as_ref().or(change.new.as_ref());
+                Some(Claim::listed(Some(identity.cloned().unwrap_or_default())))
             }
             (Action::Remove, None) => None,
         };

@@ -88,9 +88,9 @@ pub fn read(peer: &mut BrokerConn) -> BoxFuture<'_, Result<Owners, AdminError>> 
     })
 }
 
-/// The claims on one object.
-pub async fn read_one(peer: &mut BrokerConn, subject: &str) -> Result<Owners, AdminError> {
-    let resources = [resource(&Applied::claims_on(subject))];
+/// The claims on the objects of `subjects`.
+pub async fn read_some(peer: &mut BrokerConn, subjects: &[&str]) -> Result<Owners, AdminError> {
+    let resources = Vec::from_iter(subjects.iter().map(|subject| resource(&Applied::claims_on(subject))));
     let entries = configs::describe(peer, &resources, None).await?.into_iter().flat_map(|(name, entries)| {
         entries.into_iter().filter_map(move |entry| Some((name.clone(), entry.key, entry.value?)))
     });

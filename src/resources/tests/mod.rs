@@ -9,7 +9,7 @@ use ketcd_security::sasl::scram::Hash;
 use super::current::{Current, CurrentTopic};
 use super::export;
 use super::files::Files;
-use super::plan::Plan;
+use super::plan::{Plan, hold_back_dependents};
 
 const ALICE: &str = "
 kind: KafkaUser
@@ -146,6 +146,19 @@ fn user_loses_the_rules_and_quotas_that_its_lists_lack() {
         "- rule for User:alice, allow Write on topic with prefix or",
     ];
     assert_eq!(lines(&plan(&less, &cluster(&format!("{ALICE}---{SETTINGS}")))), expected);
+}
+
+#[test]
+fn grants_wait_for_a_refused_denial_of_their_principal() {
+    let bob = "kind: KafkaUser\nmetadata: {name: bob}\nspec: {authorization: {acls: [{resource: {type: \
+               cluster}, operation: Alter}]}}";
+    let mut plan = plan(&format!("{ALICE}---\n{bob}"), &Current::default());
+    plan.changes.retain(|change| change.subject.starts_with("rule"));
+    plan.changes[0].error = Some("too many ACLs".to_owned());
+    hold_back_dependents(&mut plan.changes, 1);
+
+    let made = plan.changes.iter().filter(|change| change.error.is_none()).map(ToString::to_string);
+    assert_eq!(Vec::from_iter(made), ["+ rule for User:bob, allow Alter on cluster kafka-cluster"]);
 }
 
 #[test]

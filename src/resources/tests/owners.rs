@@ -4,7 +4,7 @@ use proptest::prelude::*;
 
 use super::*;
 use crate::owners::{Edits, Owners};
-use crate::plan::Step;
+use crate::plan::{Change, Step};
 
 const PRUNE: bool = true;
 const KEEP: bool = false;
@@ -36,7 +36,8 @@ impl Model {
         self.owners.apply(known.before(owner, &files.wanted, &self.present, &plan, prunes));
         for change in &plan.changes {
             let mut edits = Edits::new();
-            known.after(&mut edits, owner, change, self.make(&change.step, change.new.clone()));
+            let topic_id = self.make(&change.step, change.new.clone());
+            known.after(&mut edits, owner, &Change { topic_id, ..change.clone() });
             self.owners.apply(edits);
         }
         plan.changes.into_iter().filter(|change| change.is_pruned).map(|change| change.subject).collect()

@@ -8,7 +8,7 @@ use harness::{Broker, block_on, eventually_blocking};
 use ketcd::client::requests::configs::{self, Resource};
 use ketcd::client::requests::{acls, users};
 
-const AUTHORIZER: [&str; 4] = [
+pub(super) const AUTHORIZER: [&str; 4] = [
     "--set",
     "authorizer.class.name=org.apache.kafka.metadata.authorizer.StandardAuthorizer",
     "--set",
@@ -84,9 +84,9 @@ fn user_and_rule_that_were_made_anew_by_hand_are_not_pruned() {
         users::delete(&mut peer, "alice", &hashes).await.unwrap();
         users::set_password(&mut peer, "alice", "other").await.unwrap();
         let filter = acls::Filter { resource: None, principal: Some("User:alice".to_owned()) };
-        let rule = acls::list(&mut peer, &filter).await.unwrap().remove(0);
-        acls::delete(&mut peer, &rule).await.unwrap();
-        acls::create(&mut peer, &rule).await.unwrap();
+        let rules = acls::list(&mut peer, &filter).await.unwrap();
+        acls::delete(&mut peer, &rules).await.unwrap();
+        acls::create(&mut peer, &rules).await.unwrap();
     });
     assert_eq!(prune(&broker, "a", ""), "- user bob\n- rule for User:bob, allow Read on topic t\n");
 }

@@ -126,5 +126,5 @@ async fn alter_quotas(cluster: &mut Cluster, entity: &QuotaEntity, changes: &[Ch
         let number = value.map(str::parse).transpose();
         numbers.push((*key, number.map_err(|_| Error::invalid(format!("{key} is no quota with a number")))?));
     }
-    Ok(quotas::alter(&mut cluster.first, entity, &numbers, false).await?)
+    Ok(quotas::alter(&mut cluster.first, entity, numbers).await?)
 }
