@@ -99,51 +99,78 @@ impl<'a> FirstRecords<'a> {
 
     /// Sends one fetch to each leader. Returns whether the search has got any further.
     pub async fn step(&mut self, cluster: &mut Cluster) -> bool {
-        let before = self.findings.clone();
-        let leaders = by_leader(self.topic);
-        let requests = leaders.iter().filter_map(|(leader, led)| Some((*leader, self.request(led)?)));
-        let responses = cluster.call_brokers(requests.collect(), version_max(self.topic)).await;
-        for (leader, response) in responses {
+        Self::step_all(std::slice::from_mut(self), cluster).await
+    }
+
+    /// The same for searches in different topics, which share their fetches.
+    pub async fn step_all(searches: &mut [Self], cluster: &mut Cluster) -> bool {
+        let before = Vec::from_iter(searches.iter().map(|search| search.findings.clone()));
+        let mut requests: BTreeMap<i32, FetchRequest> = BTreeMap::new();
+        for (leader, mut own) in searches.iter().flat_map(Self::requests) {
+            let topics = std::mem::take(&mut own.topics);
+            requests.entry(leader).or_insert(own).topics.extend(topics);
+        }
+
+        let version = searches.iter().map(|search| version_max(search.topic)).min().unwrap_or(i16::MAX);
+        for (leader, response) in cluster.call_brokers(Vec::from_iter(requests), version).await {
             match response {
-                Ok(response) => self.read(&response),
-                Err(error) => {
-                    leaders.get(&leader).into_iter().flatten().for_each(|it| self.fail(*it, &error))
-                }
+                Ok(response) => Self::read_all(searches, &response),
+                Err(error) => searches.iter_mut().for_each(|search| search.fail_at(leader, &error)),
             }
         }
+
+        searches.iter_mut().for_each(Self::end_step);
+        searches.iter().map(|search| &search.findings).ne(&before)
+    }
+
+    /// A request for each leader of a partition in which the search goes on.
+    fn requests(&self) -> impl Iterator<Item = (i32, FetchRequest)> {
+        by_leader(self.topic).into_iter().filter_map(|(leader, partitions)| {
+            let next =
+                |index| Some((index, self.findings.get(&index).filter(|it| it.is_open())?.offsets.start));
+            let from: Vec<_> = partitions.into_iter().filter_map(next).collect();
+            from.first()?;
+            let request = fetch_request(self.topic, from, self.partition_bytes, DOWNLOAD_WAIT);
+            Some((leader, request.with_max_bytes(RESPONSE_BYTES)))
+        })
+    }
+
+    fn read_all(searches: &mut [Self], response: &FetchResponse) {
+        // A response has either the ids of topics or their names.
+        let by_id = BTreeMap::from_iter(response.responses.iter().map(|it| (it.topic_id, it)));
+        let by_name = BTreeMap::from_iter(response.responses.iter().map(|it| (&it.topic, it)));
+        for search in searches {
+            let topic = search.topic;
+            let named = topic.name.as_ref().and_then(|name| by_name.get(name));
+            if let Some(fetched) = named.or(by_id.get(&topic.topic_id).filter(|it| !it.topic_id.is_nil())) {
+                fetched.partitions.iter().for_each(|data| search.read(data));
+            }
+        }
+    }
+
+    fn read(&mut self, data: &fetch_response::PartitionData) {
+        let Some(finding) = self.findings.get_mut(&data.partition_index) else { return };
+        let place = format!("{}-{}", name_of(self.topic), data.partition_index);
+        let read = check(format_args!("fetch from {place}"), data.error_code, None).and_then(|()| {
+            let read = finding.read(&data.records.clone().unwrap_or_default(), self.since);
+            read.map_err(|why| Error::failure(format!("{place}: offset {}: {why}", finding.offsets.start)))
+        });
+        finding.error = read.err();
+    }
+
+    /// Ends the search in the partitions of a `leader` that has not responded.
+    fn fail_at(&mut self, leader: i32, error: &Error) {
+        for partition in self.topic.partitions.iter().filter(|it| it.leader_id.0 == leader) {
+            self.fail(partition.partition_index, error);
+        }
+    }
+
+    fn end_step(&mut self) {
         for partition in self.topic.partitions.iter().filter(|it| it.leader_id.0 < 0) {
             let index = partition.partition_index;
             self.fail(index, &no_leader(&name_of(self.topic), index));
         }
-
         self.partition_bytes = PARTITION_BYTES_MAX.min(self.partition_bytes * 4);
-        self.findings != before
-    }
-
-    /// `None` if the search has ended in all these partitions.
-    fn request(&self, partitions: &[i32]) -> Option<FetchRequest> {
-        let next =
-            |index: &i32| Some((*index, self.findings.get(index).filter(|it| it.is_open())?.offsets.start));
-        let from: Vec<_> = partitions.iter().filter_map(next).collect();
-        from.first()?;
-        Some(
-            fetch_request(self.topic, from, self.partition_bytes, DOWNLOAD_WAIT)
-                .with_max_bytes(RESPONSE_BYTES),
-        )
-    }
-
-    fn read(&mut self, response: &FetchResponse) {
-        for data in response.responses.iter().flat_map(|topic| &topic.partitions) {
-            let Some(finding) = self.findings.get_mut(&data.partition_index) else { continue };
-            let place = format!("{}-{}", name_of(self.topic), data.partition_index);
-            let read = check(format_args!("fetch from {place}"), data.error_code, None).and_then(|()| {
-                let read = finding.read(&data.records.clone().unwrap_or_default(), self.since);
-                read.map_err(|why| {
-                    Error::failure(format!("{place}: offset {}: {why}", finding.offsets.start))
-                })
-            });
-            finding.error = read.err();
-        }
     }
 
     fn fail(&mut self, partition: i32, error: &Error) {

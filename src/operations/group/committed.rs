@@ -44,10 +44,12 @@ impl From<i64> for Commit {
 }
 
 pub async fn committed(cluster: &mut Cluster, group: &str) -> Outcome<Offsets> {
-    let without_metadata =
-        |commits: BTreeMap<i32, Commit>| commits.into_iter().map(|(index, it)| (index, it.offset));
-    let topics = commits(cluster, group, FetchOptions::default()).await?.into_iter();
-    Ok(topics.map(|(topic, commits)| (topic, without_metadata(commits).collect())).collect())
+    commits(cluster, group, FetchOptions::default()).await.map(without_metadata)
+}
+
+pub(super) fn without_metadata(commits: Offsets<Commit>) -> Offsets {
+    let offsets = |commits: BTreeMap<i32, Commit>| commits.into_iter().map(|(index, it)| (index, it.offset));
+    commits.into_iter().map(|(topic, commits)| (topic, offsets(commits).collect())).collect()
 }
 
 /// Returns the committed offsets with their metadata.

@@ -2,16 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use ketcd_base::types::{Clock, Millis};
-use ketcd_client::reports::OFFSET_AGES;
-
 use super::blocked::oldest_transactions;
-use super::committed::{Offsets, committed};
-use super::list::list;
-use super::members::{Group, describe, no_such_group, remove_hidden};
-use super::partition_lag::{PartitionLag, STILL_AFTER_MS};
+use super::committed::{Commit, FetchOptions, Offsets, commits_of_many, committed, without_metadata};
+use super::list::{ListedGroup, list};
+use super::members::{Group, describe, describe_many, no_such_group, remove_hidden};
+use super::partition_lag::PartitionLag;
 use super::share::{Lags, start_offsets};
-use crate::client::first_records::FirstRecords;
+use super::waiting;
 use crate::client::incomplete::may_pass;
 use crate::client::offsets::{ByPartition, END, START};
 use crate::prelude::*;
@@ -49,41 +46,66 @@ pub struct Extents {
 /// The lag of these groups in these topics. An empty list stands for all.
 pub async fn lags(cluster: &mut Cluster, groups: &[String], topics: &[String]) -> Outcome<Vec<GroupLag>> {
     let named = !groups.is_empty();
-    let names = if named { groups.to_vec() } else { all(cluster).await? };
+    let listed = if named { Vec::new() } else { all(cluster).await? };
+    let mut told = Told::about(cluster, &listed).await;
     let mut seen = Vec::new();
     let mut lags = Vec::new();
-    for name in names {
-        match position(cluster, &name, topics).await {
+    for name in groups.iter().chain(listed.iter().map(|it| &it.group)) {
+        match position(cluster, name, topics, &mut told).await {
             Ok(Some(position)) => seen.push(position),
-            Ok(None) if named => return Err(no_such_group(cluster, &name)),
+            Ok(None) if named => return Err(no_such_group(cluster, name)),
             // The group was deleted in the meantime.
             Ok(None) => {}
             Err(error) if groups.len() == 1 && !may_pass(&error) => return Err(error),
-            Err(error) => lags.push(unknown(name, cluster.gaps.note::<()>(Err(error)).err())),
+            Err(error) => lags.push(unknown(name.clone(), cluster.gaps.note::<()>(Err(error)).err())),
         }
     }
 
     let extents = extents(cluster, &seen).await?;
-    let mut known = Vec::new();
-    for (group, committed, unfinished) in &seen {
-        let mut lag = lag_of(group, committed, unfinished, &extents);
-        for partitions in lag.partitions.chunk_by_mut(|a, b| a.topic == b.topic) {
-            add_ages_of_records(cluster, partitions).await;
-        }
-        add_standstills(cluster, group, &mut lag.partitions).await;
-        known.push(lag);
-    }
+    let known =
+        seen.iter().map(|(group, committed, unfinished)| lag_of(group, committed, unfinished, &extents));
+    let mut known = Vec::from_iter(known);
+    waiting::add_ages_of_records(cluster, &mut known).await;
+    waiting::add_standstills(cluster, &mut known).await;
     add_open_transactions(cluster, &mut known).await;
     known.append(&mut lags);
     Ok(known)
 }
 
-/// `None` if the group does not exist.
-async fn position(cluster: &mut Cluster, name: &str, topics: &[String]) -> Outcome<Option<Position>> {
-    let Some(mut group) = describe(cluster, name).await? else { return Ok(None) };
+/// What the coordinators have told about many groups at once.
+struct Told {
+    groups: BTreeMap<String, Outcome<Option<Group>>>,
+    commits: BTreeMap<String, Offsets<Commit>>,
+}
+
+impl Told {
+    async fn about(cluster: &mut Cluster, listed: &[ListedGroup]) -> Self {
+        let with_commits = listed.iter().filter(|it| it.protocol_type != "share").map(|it| it.group.as_str());
+        let with_commits = Vec::from_iter(with_commits);
+        Self {
+            groups: describe_many(cluster, &Vec::from_iter(listed)).await,
+            commits: commits_of_many(cluster, &with_commits, FetchOptions::default(), &|_| true).await,
+        }
+    }
+}
+
+/// Asks for what has not been `told` yet. `None` if the group does not exist.
+async fn position(
+    cluster: &mut Cluster,
+    name: &str,
+    topics: &[String],
+    told: &mut Told,
+) -> Outcome<Option<Position>> {
+    let described = match told.groups.remove(name) {
+        Some(described) => described,
+        None => describe(cluster, name).await,
+    };
+    let Some(mut group) = described? else { return Ok(None) };
     let (mut committed, unfinished) = if group.is_share() {
         let starts = start_offsets(cluster, name).await?;
         (starts.offsets, starts.lags)
+    } else if let Some(commits) = told.commits.remove(name) {
+        (without_metadata(commits), Lags::new())
     } else {
         (committed(cluster, name).await?, Lags::new())
     };
@@ -109,43 +131,6 @@ fn unknown(group: String, error: Option<String>) -> GroupLag {
     }
 }
 
-/// Adds how old the first unread record of each partition is, which all belong to one topic. The age stays
-/// unknown if the record cannot be read, for example without the permission.
-async fn add_ages_of_records(cluster: &mut Cluster, partitions: &mut [PartitionLag]) {
-    let Some(topic) = partitions.first().and_then(|it| cluster.known_topic(&it.topic).ok()) else { return };
-    let unread = partitions.iter().filter_map(|it| Some((it.partition, it.unread()?)));
-    let mut search = FirstRecords::new(&topic, Millis::MIN, unread);
-    while !search.is_done() && search.step(cluster).await {}
-
-    let now_ms = Clock::system().now_ms();
-    for partition in partitions {
-        let finding = search.findings.get(&partition.partition);
-        partition.has_read_all = partition.warning.is_none() && finding.is_some_and(|it| it.has_none());
-        partition.behind_ms = if partition.has_read_all || partition.lag == Some(0) {
-            Some(0)
-        } else {
-            // A time far ahead says nothing about how long the record has waited.
-            finding
-                .and_then(|it| it.timestamp)
-                .filter(|ms| (0..now_ms + STILL_AFTER_MS).contains(ms))
-                .map(|ms| now_ms.saturating_sub(ms).max(0))
-        };
-    }
-}
-
-/// Adds for how long committed offsets have stood still, if the coordinator tells that.
-async fn add_standstills(cluster: &mut Cluster, group: &Group, partitions: &mut [PartitionLag]) {
-    if !partitions.iter().any(PartitionLag::may_stand_still) {
-        return;
-    }
-    let Ok(Some(ages)) = group.report(cluster, &OFFSET_AGES).await else { return };
-    for partition in partitions {
-        if let Some(age_ms) = ages.get(&partition.topic).and_then(|ages| ages.get(&partition.partition)) {
-            partition.note_offset_age(*age_ms);
-        }
-    }
-}
-
 /// Adds the transactions that may hold the unread records back.
 async fn add_open_transactions(cluster: &mut Cluster, lags: &mut [GroupLag]) {
     let mut behind = ByPartition::new();
@@ -162,13 +147,13 @@ async fn add_open_transactions(cluster: &mut Cluster, lags: &mut [GroupLag]) {
     }
 }
 
-/// The names of all groups of consumers, including those that only have offsets.
-async fn all(cluster: &mut Cluster) -> Outcome<Vec<String>> {
+/// All groups of consumers, including those that only have offsets.
+async fn all(cluster: &mut Cluster) -> Outcome<Vec<ListedGroup>> {
     let mut groups = list(cluster).await?;
     groups.retain(|group| matches!(group.protocol_type.as_str(), "consumer" | "share" | "streams" | ""));
     // Two brokers may list a group while its coordinator moves.
     groups.dedup_by(|a, b| a.group == b.group);
-    Ok(groups.into_iter().map(|listed| listed.group).collect())
+    Ok(groups)
 }
 
 /// Looks up the extents of all topics that the groups have committed to or are assigned.

@@ -14,6 +14,7 @@ pub mod rebalances;
 pub mod seek;
 pub mod share;
 mod streams;
+mod waiting;
 
 use crate::prelude::*;
 

@@ -22,6 +22,7 @@ mod inputs;
 mod kafka_directories;
 mod loggers;
 mod loopback;
+mod many;
 mod mirror;
 mod mirror_marks;
 mod perf;
