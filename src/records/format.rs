@@ -6,7 +6,7 @@ use base64::Engine as _;
 use base64::engine::general_purpose::STANDARD;
 use ketcd_base::types::text::printable_bytes;
 use ketcd_operations::prelude::*;
-use ketcd_schemas::{Content, Decoded, Decoder, Framed, Role, SchemaError};
+use ketcd_schemas::{Content, Decoded, Framed, Role, SchemaError};
 
 use super::transactions::TransactionState;
 
@@ -27,7 +27,7 @@ pub struct RecordView<'a> {
     /// Only in the web UI, for records of transactions.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub transaction: Option<TransactionState>,
-    /// Only after [`RecordView::decode`], for bytes that name a schema.
+    /// Only after [`crate::decoding`], for bytes that name a schema.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub key_decoded: Option<Decoded>,
     #[serde(skip_serializing_if = "Option::is_none")]
@@ -35,16 +35,6 @@ pub struct RecordView<'a> {
 }
 
 impl RecordView<'_> {
-    /// Decodes key and value with the schemas that they name.
-    pub async fn decode(&mut self, decoder: &Decoder) {
-        if let Some(key) = self.framed(Role::Key) {
-            self.key_decoded = decoder.decode(key).await;
-        }
-        if let Some(value) = self.framed(Role::Value) {
-            self.value_decoded = decoder.decode(value).await;
-        }
-    }
-
     /// The key or the value, if it names a schema.
     pub fn framed(&self, role: Role) -> Option<Framed<'_>> {
         let bytes = if role == Role::Key { self.key } else { self.value }?;

@@ -10,6 +10,7 @@
 //! |---|---|
 //! | [`reading`], [`transactions`] | fetching the records of a topic; how their transactions ended |
 //! | [`printer`], [`format`](mod@format), [`output`] | printing records, with control characters escaped |
+//! | [`decoding`] | decoding many records at a time with their schemas |
 //! | [`search`] | filling a page with the records that match a filter |
 //! | [`produce`] | turning lines into record batches |
 //! | [`segments`] | reading segment files without a broker |
@@ -22,6 +23,7 @@
 #![cfg_attr(test, allow(clippy::unwrap_used, clippy::indexing_slicing, clippy::cast_possible_truncation))]
 #![deny(clippy::print_stdout, clippy::print_stderr)]
 
+pub mod decoding;
 pub mod format;
 pub mod output;
 pub mod printer;

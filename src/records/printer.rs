@@ -6,8 +6,9 @@ use std::io::Write as _;
 use futures_util::future::LocalBoxFuture;
 use ketcd_operations::client::records::FETCH_BYTES_MAX;
 use ketcd_operations::prelude::*;
-use ketcd_schemas::Decoder;
+use ketcd_schemas::{Decoder, Role, SchemaError};
 
+use super::decoding::{DecodingQueue, Undecoded};
 use super::format::{Pattern, RecordView};
 use super::output::{Stdout, json_line};
 use super::reading::{Sink, TopicReader};
@@ -48,24 +49,41 @@ impl Sink for Printer {
         self.failure().is_some()
     }
 
-    async fn take(&mut self, mut record: RecordView<'_>) -> Outcome {
-        if let Some(decoding) = &mut self.decoding {
-            decoding.decode(&mut record).await;
+    async fn take(&mut self, record: RecordView<'_>) -> Outcome {
+        match &mut self.decoding {
+            Some(decoding) => decoding.add(&record).await,
+            None => print(&record, self.pattern.as_ref(), self.is_terminal, &mut self.out)?,
         }
         if self.has_refused() {
             return Ok(());
         }
 
-        match &self.pattern {
-            Some(pattern) => pattern.write(&record, self.is_terminal, &mut self.out)?,
-            None => json_line(&record, &mut self.out)?,
-        }
         self.left -= 1;
         self.records += 1;
         self.bytes +=
             [record.key, record.value].iter().flatten().map(|part| part.0.len() as u64).sum::<u64>();
+        if self.decoding.as_ref().is_some_and(|decoding| decoding.queue.is_full()) {
+            self.flush().await?;
+        }
         Ok(())
     }
+
+    async fn flush(&mut self) -> Outcome {
+        let Some(Decoding { decoder, queue, warnings, .. }) = &mut self.decoding else { return Ok(()) };
+        let take = |(), record: RecordView<'_>| {
+            warnings.add(&record);
+            print(&record, self.pattern.as_ref(), self.is_terminal, &mut self.out)
+        };
+        queue.drain(decoder, take).await
+    }
+}
+
+fn print(record: &RecordView<'_>, pattern: Option<&Pattern>, is_terminal: bool, out: &mut Stdout) -> Outcome {
+    match pattern {
+        Some(pattern) => pattern.write(record, is_terminal, out)?,
+        None => json_line(record, out)?,
+    }
+    Ok(())
 }
 
 impl TopicReader<Printer> {
@@ -82,8 +100,8 @@ impl TopicReader<Printer> {
 /// Decodes records with their schemas, and warns of those that it cannot decode.
 pub struct Decoding {
     decoder: Decoder,
-    warn: fn(&str),
-    warned: BTreeSet<String>,
+    queue: DecodingQueue<()>,
+    warnings: Warnings,
     /// Whether it stops at a record whose schema it cannot get because of the registry.
     needs_registry: bool,
     failure: Option<Error>,
@@ -91,7 +109,8 @@ pub struct Decoding {
 
 impl Decoding {
     pub fn new(decoder: Decoder, warn: fn(&str)) -> Self {
-        Self { decoder, warn, warned: BTreeSet::new(), needs_registry: false, failure: None }
+        let warnings = Warnings { warn, reasons: BTreeSet::new() };
+        Self { decoder, queue: DecodingQueue::default(), warnings, needs_registry: false, failure: None }
     }
 
     /// A group commits what is printed, and would never come back to a record that was printed in hex.
@@ -99,26 +118,37 @@ impl Decoding {
         Self { needs_registry: true, ..self }
     }
 
-    /// Decodes a record. Each reason why that fails is reported once.
-    async fn decode(&mut self, record: &mut RecordView<'_>) {
-        record.decode(&self.decoder).await;
-        for (part, error) in record.decoding_errors() {
-            let RecordView { topic, partition, offset, .. } = &record;
-            let cause = format!(
-                "the {part} at offset {offset} of {topic}-{partition} is not decoded: {}",
-                error.reason
-            );
-            if self.needs_registry && error.cause.is_of_registry() {
-                let failure = Error { cause, ..registry_error(error) };
-                self.failure = Some(
-                    failure.help("this record is not committed: repeat the command when the registry works"),
-                );
-                return;
+    /// Adds a record to the queue, or sets `failure`.
+    async fn add(&mut self, record: &RecordView<'_>) {
+        let undecoded = Undecoded::new(record, &self.decoder).await;
+        match undecoded.registry_error() {
+            Some((part, error)) if self.needs_registry => {
+                let failure = Error { cause: not_decoded(record, part, error), ..registry_error(error) };
+                let help = "this record is not committed: repeat the command when the registry works";
+                self.failure = Some(failure.help(help));
             }
+            _ => self.queue.push((), undecoded),
+        }
+    }
+}
 
-            if self.warned.len() < WARNINGS_MAX && self.warned.insert(error.reason.clone()) {
-                (self.warn)(&cause);
+/// Reports each reason why records are not decoded once.
+struct Warnings {
+    warn: fn(&str),
+    reasons: BTreeSet<String>,
+}
+
+impl Warnings {
+    fn add(&mut self, record: &RecordView<'_>) {
+        for (part, error) in record.decoding_errors() {
+            if self.reasons.len() < WARNINGS_MAX && self.reasons.insert(error.reason.clone()) {
+                (self.warn)(&not_decoded(record, part, error));
             }
         }
     }
+}
+
+fn not_decoded(record: &RecordView<'_>, part: Role, error: &SchemaError) -> String {
+    let RecordView { topic, partition, offset, .. } = record;
+    format!("the {part} at offset {offset} of {topic}-{partition} is not decoded: {}", error.reason)
 }

@@ -52,6 +52,11 @@ pub trait Sink {
     }
 
     fn take(&mut self, record: RecordView<'_>) -> impl Future<Output = Outcome>;
+
+    /// Completes the records that it has taken. It is called after each partition of a response.
+    fn flush(&mut self) -> impl Future<Output = Outcome> {
+        async { Ok(()) }
+    }
 }
 
 /// How far a topic has been read.
@@ -212,6 +217,7 @@ impl<S: Sink> TopicReader<S> {
                     Err(Error::from_code(format_args!("fetch from {}-{index}", self.name), code.code(), None))
                 }
             };
+            self.sink.flush().await?;
 
             let unreadable_for = self.note_storage_error(index, code);
             match read {

@@ -42,13 +42,15 @@ struct LookupFailure {
 
 impl Cache {
     /// Of concurrent callers with the same id, only one runs its `load`.
-    pub(super) async fn get_or_load(
+    pub(super) async fn get_or_load<F: Future<Output = Result<Arc<Loaded>, SchemaError>>>(
         &self,
         id: SchemaId,
-        load: impl Future<Output = Result<Arc<Loaded>, SchemaError>>,
+        load: impl FnOnce() -> F,
     ) -> Result<Arc<Loaded>, SchemaError> {
         let entry = self.entry(id);
-        let result = entry.get_or_init(|| async { load.await.map_err(|reason| self.failure(reason)) }).await;
+        // The box keeps the future small, which each record with a known schema would have to move.
+        let load = || Box::pin(async { load().await.map_err(|reason| self.failure(reason)) });
+        let result = entry.get_or_init(load).await;
         result.as_ref().map(Arc::clone).map_err(|failure| failure.reason.clone())
     }
 

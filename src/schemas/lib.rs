@@ -42,10 +42,11 @@ use std::time::Duration;
 use avro::AvroSchema;
 use cache::Cache;
 pub use encoder::Encoder;
+use futures_util::{Stream, StreamExt as _, stream};
 use json::JsonWriter;
 use json_schema::JsonSchema;
 use ketcd_security::Secret;
-use protobuf::ProtobufSchema;
+use protobuf::{Candidates, ProtobufSchema};
 use registry::{Format, Purpose, Registry, Response, Sources};
 use serde::Serialize;
 use serde_json::value::RawValue;
@@ -78,6 +79,20 @@ impl fmt::Debug for RegistrySettings {
         f.debug_struct("RegistrySettings")
             .field("url", &registry::split_login(&self.url).0)
             .finish_non_exhaustive()
+    }
+}
+
+/// A key or a value with its schema, which is ready for [`Decoder::decode_each`].
+pub struct Prepared {
+    id: SchemaId,
+    may_be_integer: bool,
+    input: Result<(Arc<Loaded>, Vec<u8>), SchemaError>,
+}
+
+impl Prepared {
+    /// Why it cannot be decoded, as far as that is known without trying.
+    pub fn error(&self) -> Option<&SchemaError> {
+        self.input.as_ref().err()
     }
 }
 
@@ -145,19 +160,35 @@ impl Decoder {
         Ok(Self { registry: Registry::new(settings)?, cache: Cache::default(), timeout: SCHEMA_TIMEOUT })
     }
 
-    /// `None` for a key that turns out to be an integer.
-    pub async fn decode(&self, framed: Framed<'_>) -> Option<Decoded> {
-        let json = self.json_of(framed).await;
-        let is_integer = match &json {
-            _ if !framed.may_be_integer => false,
-            Ok(_) => self.is_only_for_values(framed.id).await,
-            Err(error) => !error.cause.is_of_registry(),
+    /// Fetches the schema of a key or a value.
+    pub async fn prepare(&self, framed: Framed<'_>) -> Prepared {
+        let Framed { id, indexes, payload, may_be_integer } = framed;
+        let input = if indexes.len() + payload.len() > RECORD_BYTES_MAX {
+            Err(Cause::Data.error(format!("more than {RECORD_BYTES_MAX} bytes are not decoded")))
+        } else {
+            let loaded = self.cache.get_or_load(id, || self.load(id)).await;
+            loaded.map(|loaded| (loaded, [indexes, payload].concat()))
         };
-        if is_integer {
-            return None;
-        }
+        Prepared { id, may_be_integer, input }
+    }
 
-        Some(Decoded { id: framed.id, content: json.map_or_else(Content::Error, Content::Json) })
+    /// Yields each part decoded, in order. A key that turns out to be an integer yields `None`.
+    pub fn decode_each(&self, parts: Vec<Prepared>) -> impl Stream<Item = Option<Decoded>> {
+        let names = Vec::from_iter(parts.iter().map(|part| (part.id, part.may_be_integer)));
+        let results = workers::DECODERS.run_each(parts, |part| match part.input {
+            Ok((loaded, payload)) => loaded.schema.decode(&payload).map(Ok),
+            Err(error) => Ok(Err(error)),
+        });
+        stream::iter(names).zip(results).then(move |((id, may_be_integer), result)| async move {
+            let failed = |reason| Err(Cause::Data.error(format!("cannot decode with schema {id}: {reason}")));
+            let json = result.unwrap_or_else(failed);
+            let is_integer = match &json {
+                _ if !may_be_integer => false,
+                Ok(_) => self.is_only_for_values(id).await,
+                Err(error) => !error.cause.is_of_registry(),
+            };
+            (!is_integer).then(|| Decoded { id, content: json.map_or_else(Content::Error, Content::Json) })
+        })
     }
 
     /// The encoder for the latest schema of a subject, which is not cached. `None` if the registry has no
@@ -176,32 +207,19 @@ impl Decoder {
 
         let schema_id = latest.id.ok_or_else(|| Cause::Refused.error(format!("{what} has no id")))?;
         let schema = Arc::new(self.parse(&what, latest, Purpose::Encoding).await?);
-        if message.is_some() && !matches!(*schema, Schema::Protobuf(_)) {
-            return Err(Cause::Data.error(format!("{what} is not Protobuf, so it has no messages")));
-        }
-        Ok(Some(Encoder {
-            subject: subject.to_owned(),
-            schema_id,
-            schema,
-            message: message.map(str::to_owned),
-        }))
-    }
-
-    async fn json_of(&self, framed: Framed<'_>) -> Result<Box<RawValue>, SchemaError> {
-        let id = framed.id;
-        if framed.indexes.len() + framed.payload.len() > RECORD_BYTES_MAX {
-            return Err(Cause::Data.error(format!("more than {RECORD_BYTES_MAX} bytes are not decoded")));
-        }
-
-        let loaded = self.cache.get_or_load(id, self.load(id)).await?;
-        let payload = [framed.indexes, framed.payload].concat();
-        let json = workers::DECODERS.run(move || loaded.schema.decode(&payload)).await;
-        json.map_err(|reason| Cause::Data.error(format!("cannot decode with schema {id}: {reason}")))
+        let messages = match (&*schema, message) {
+            (Schema::Protobuf(schema), _) => schema.candidates(message),
+            (_, None) => Candidates::default(),
+            (_, Some(_)) => {
+                return Err(Cause::Data.error(format!("{what} is not Protobuf, so it has no messages")));
+            }
+        };
+        Ok(Some(Encoder { subject: subject.to_owned(), schema_id, schema, messages: Arc::new(messages) }))
     }
 
     /// The last three bytes of an integer can fit the schema of some topic's values by chance.
     async fn is_only_for_values(&self, id: SchemaId) -> bool {
-        let Ok(loaded) = self.cache.get_or_load(id, self.load(id)).await else { return false };
+        let Ok(loaded) = self.cache.get_or_load(id, || self.load(id)).await else { return false };
         let ask = || async {
             let subjects = self.registry.subjects_of(id).await;
             !subjects.is_empty() && subjects.iter().all(|subject| subject.ends_with("-value"))

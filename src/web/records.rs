@@ -138,7 +138,7 @@ impl Search {
         let ways: BTreeMap<_, _> = ways.collect();
         let room = (self.limit.map_or(RECORDS_MAX, |limit| limit.min(RECORDS_MAX)), BYTES_MAX);
         let page = Page::new(direction, ways.clone(), room);
-        let finder = Finder { page, filter, decoder, failed, too_large: Vec::new(), undecoded: None };
+        let finder = Finder::new(page, filter, decoder, failed);
         let Finder { page, failed, too_large, undecoded, .. } = finder.fill(cluster, topic).await?;
         let finished = page.finish();
         let (ahead, behind) = if direction == Direction::Newer {

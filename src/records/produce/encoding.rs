@@ -51,28 +51,55 @@ impl Encoding {
         Ok(Self { key: key.encoder(registry, topic, Role::Key).await?, value })
     }
 
-    /// A null stays null. A header that names a schema is removed, because deserializers would prefer it to
-    /// the new prefix.
-    pub(super) async fn encode(&self, mut line: Line) -> Outcome<Line> {
-        for (role, encoder, bytes, json) in [
-            (Role::Key, self.key.as_ref(), &mut line.key, line.key_json.take()),
-            (Role::Value, Some(&self.value), &mut line.value, line.value_json.take()),
-        ] {
-            if let Some(encoder) = encoder
-                && let Some(text) = bytes.take()
-            {
-                *bytes = Some(encode(encoder, role, json.unwrap_or_else(|| as_utf_8(text))).await?);
-                line.headers.retain(|(name, _)| name != role.header());
-            }
+    /// Encodes the keys and values of lines. A null stays null.
+    pub(super) async fn encode(&self, lines: &mut [(u64, Outcome<Line>)]) {
+        if let Some(encoder) = &self.key {
+            encode_part(encoder, Role::Key, lines).await;
         }
-        Ok(line)
+        encode_part(&self.value, Role::Value, lines).await;
+    }
+}
+
+/// Encodes the key or the value of each line. A line that does not fit becomes an error.
+async fn encode_part(encoder: &Encoder, role: Role, lines: &mut [(u64, Outcome<Line>)]) {
+    let with_json = lines.iter_mut().filter_map(|(_, line)| {
+        let (bytes, json) = part(line.as_mut().ok()?, role);
+        let text = bytes.take()?;
+        let json = json.take().unwrap_or_else(|| as_utf_8(text));
+        Some((line, json))
+    });
+    let (lines, texts): (Vec<_>, Vec<_>) = with_json.unzip();
+
+    for (outcome, encoded) in lines.into_iter().zip(encoder.encode_each(texts).await) {
+        match (encoded, outcome) {
+            (Ok(encoded), Ok(line)) => set_encoded(line, role, encoded),
+            (Ok(_), Err(_)) => {}
+            (Err(why), outcome) => *outcome = Err(misfit(encoder, role, &why)),
+        }
+    }
+}
+
+fn set_encoded(line: &mut Line, role: Role, encoded: Vec<u8>) {
+    *part(line, role).0 = Some(encoded);
+    // Deserializers would prefer a header that names a schema to the new prefix.
+    line.headers.retain(|(name, _)| name != role.header());
+}
+
+/// The bytes of a key or a value, and its JSON if the line has that apart from the bytes.
+const fn part(line: &mut Line, role: Role) -> (&mut Option<Vec<u8>>, &mut Option<Vec<u8>>) {
+    match role {
+        Role::Key => (&mut line.key, &mut line.key_json),
+        Role::Value => (&mut line.value, &mut line.value_json),
     }
 }
 
 pub(super) async fn encode(encoder: &Encoder, role: Role, json: Vec<u8>) -> Outcome<Vec<u8>> {
+    encoder.encode(json).await.map_err(|why| misfit(encoder, role, &why))
+}
+
+fn misfit(encoder: &Encoder, role: Role, why: &str) -> Error {
     let Encoder { schema_id, subject, .. } = encoder;
-    let misfit = |why| format!("the {role} does not fit schema {schema_id} of subject {subject:?}: {why}");
-    encoder.encode(json).await.map_err(|why| Error::failure(misfit(why)))
+    Error::failure(format!("the {role} does not fit schema {schema_id} of subject {subject:?}: {why}"))
 }
 
 fn no_subject(subject: &str) -> Error {

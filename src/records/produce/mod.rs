@@ -137,12 +137,11 @@ impl<'a> Producer<'a> {
             let mut waiting = Vec::new();
             let mut input_bytes = 0;
             while lines.recv_many(&mut waiting, LINES_AHEAD_MAX).await > 0 {
+                if let Some(encoding) = &self.encoding {
+                    encoding.encode(&mut waiting).await;
+                }
                 for (number, line) in waiting.drain(..) {
                     input_bytes += line.as_ref().map_or(0, |line| line.size_bytes as u64);
-                    let line = match (line, &self.encoding) {
-                        (Ok(line), Some(encoding)) => encoding.encode(line).await,
-                        (line, _) => line,
-                    };
                     let line = line.and_then(|line| self.check_age(&line).map(|()| line));
                     self.add(number, line).await?;
                 }

@@ -17,7 +17,8 @@ use ketcd_schemas::Decoder;
 use serde_json::value::{RawValue, to_raw_value};
 
 use self::filter::Filter;
-use self::page::Page;
+use self::page::{Page, Rank};
+use crate::decoding::{DecodingQueue, Undecoded};
 use crate::format::RecordView;
 use crate::reading::{Sink, TopicReader};
 
@@ -35,14 +36,26 @@ const WINDOWS_MAX: i64 = 100_000;
 /// Puts the records that the filter finds on the page.
 pub struct Finder {
     pub page: Page<Box<RawValue>>,
-    pub filter: Option<Filter>,
-    pub decoder: Option<Arc<Decoder>>,
+    filter: Option<Filter>,
+    decoder: Option<Arc<Decoder>>,
+    queue: DecodingQueue<Rank>,
     pub failed: BTreeMap<i32, String>,
     pub too_large: Vec<(i32, i64)>,
     pub undecoded: Option<String>,
 }
 
 impl Finder {
+    /// `failed` has the partitions that cannot be read, with the causes.
+    pub fn new(
+        page: Page<Box<RawValue>>,
+        filter: Option<Filter>,
+        decoder: Option<Arc<Decoder>>,
+        failed: BTreeMap<i32, String>,
+    ) -> Self {
+        let queue = DecodingQueue::default();
+        Self { page, filter, decoder, queue, failed, too_large: Vec::new(), undecoded: None }
+    }
+
     /// Reads windows until the page is complete or the time is over. They grow, since a record may have a few
     /// bytes or a megabyte.
     pub fn fill<'a>(
@@ -102,6 +115,18 @@ impl Finder {
         }
         Ok(finder)
     }
+
+    /// Puts a record on the page, if the filter finds it.
+    fn offer(&mut self, rank: Rank, record: &RecordView<'_>) -> Outcome {
+        if self.filter.as_ref().is_none_or(|filter| filter.finds(record)) {
+            let json = to_raw_value(record)?;
+            let bytes = json.get().len();
+            self.page.insert(rank, json, bytes);
+        } else if self.undecoded.is_none() {
+            self.undecoded = record.decoding_errors().next().map(|(_, why)| why.reason.clone());
+        }
+        Ok(())
+    }
 }
 
 impl Sink for Finder {
@@ -127,19 +152,19 @@ impl Sink for Finder {
         true
     }
 
-    async fn take(&mut self, mut record: RecordView<'_>) -> Outcome {
+    async fn take(&mut self, record: RecordView<'_>) -> Outcome {
         let rank = self.page.rank(record.partition, record.offset, record.timestamp.unwrap_or(-1));
         let Some(rank) = rank else { return Ok(()) };
-        if let Some(decoder) = &self.decoder {
-            record.decode(decoder).await;
-        }
-        if self.filter.as_ref().is_none_or(|filter| filter.finds(&record)) {
-            let json = to_raw_value(&record)?;
-            let bytes = json.get().len();
-            self.page.insert(rank, json, bytes);
-        } else if self.undecoded.is_none() {
-            self.undecoded = record.decoding_errors().next().map(|(_, why)| why.reason.clone());
+        let Some(decoder) = &self.decoder else { return self.offer(rank, &record) };
+        self.queue.push(rank, Undecoded::new(&record, decoder).await);
+        if self.queue.is_full() {
+            self.flush().await?;
         }
         Ok(())
+    }
+
+    async fn flush(&mut self) -> Outcome {
+        let Some(decoder) = self.decoder.clone() else { return Ok(()) };
+        std::mem::take(&mut self.queue).drain(&decoder, |rank, record| self.offer(rank, &record)).await
     }
 }

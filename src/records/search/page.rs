@@ -18,7 +18,7 @@ pub enum Direction {
 }
 
 /// The place of a record on the way: time, partition and offset, each multiplied by the direction.
-type Rank = (Millis, i64, i64);
+pub type Rank = (Millis, i64, i64);
 
 /// How far a partition has been read. Offsets lie between records, as a consumer's position does.
 #[derive(Debug, Clone)]
@@ -92,14 +92,23 @@ impl<T> Page<T> {
         let time = cursor.passed.max(cursor.newest.saturating_mul(sign));
         cursor.seen = cursor.seen.max(time);
         let rank = (time, sign * i64::from(partition), sign * offset);
-        if self.cutoff.is_some_and(|cutoff| rank > cutoff) {
-            self.leave_out(rank);
-            return None;
-        }
-        Some(rank)
+        self.admits(rank).then_some(rank)
     }
 
+    /// Leaves out a record that comes after one for which there was no room.
+    fn admits(&mut self, rank: Rank) -> bool {
+        let is_cut_off = self.cutoff.is_some_and(|cutoff| rank > cutoff);
+        if is_cut_off {
+            self.leave_out(rank);
+        }
+        !is_cut_off
+    }
+
+    /// Other records may have been inserted since this one got its rank.
     pub fn insert(&mut self, rank: Rank, record: T, bytes: usize) {
+        if !self.admits(rank) {
+            return;
+        }
         self.kept.insert(rank, (record, bytes));
         self.bytes += bytes;
         while self.kept.len() > self.room.0.max(1) || self.bytes > self.room.1 && self.kept.len() > 1 {

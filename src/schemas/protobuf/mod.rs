@@ -62,14 +62,14 @@ impl ProtobufSchema {
         writer.message(&message, json)
     }
 
-    /// Without the name of a message, exactly one must fit.
-    pub fn encode(&self, input: Input<'_>, name: Option<&str>) -> Result<Vec<u8>> {
+    /// Exactly one of the `candidates` must fit.
+    pub fn encode(&self, input: Input<'_>, candidates: &Candidates) -> Result<Vec<u8>> {
         let mut budget = Budget::default();
         let mut fitting: Option<DynamicMessage> = None;
         let mut reasons = Vec::new();
-        for candidate in self.candidates(name) {
+        for candidate in &candidates.messages {
             budget.spend(0)?;
-            match (from_json::message(input, &candidate, &mut budget), &fitting) {
+            match (from_json::message(input, candidate, &mut budget), &fitting) {
                 (Ok(message), None) => fitting = Some(message),
                 (Ok(_), Some(first)) => {
                     bail!(
@@ -83,7 +83,7 @@ impl ProtobufSchema {
         }
 
         let Some(message) = fitting else {
-            ensure!(!reasons.is_empty(), "the schema has no message {}", name.unwrap_or_default());
+            ensure!(!reasons.is_empty(), "the schema has no message {}", candidates.name);
             bail!(reasons.join("; "));
         };
         Ok([indexes::write(&message.descriptor(), self.map_entries), message.encode_to_vec()].concat())
@@ -91,7 +91,7 @@ impl ProtobufSchema {
 
     /// The messages with this name. Without one, the first message and those that are not just a part of
     /// another.
-    fn candidates(&self, name: Option<&str>) -> Vec<MessageDescriptor> {
+    pub fn candidates(&self, name: Option<&str>) -> Candidates {
         let all = self.file.parent_pool().all_messages();
         let mut messages: Vec<_> = all.filter(|message| message.parent_file() == self.file).collect();
         let parts: BTreeSet<String> = messages.iter().flat_map(parts_of).collect();
@@ -102,8 +102,16 @@ impl ProtobufSchema {
             Some(name) => message.full_name() == name || message.name() == name,
             None => Some(message) == first.as_ref() || !parts.contains(message.full_name()),
         });
-        messages
+        Candidates { messages, name: name.unwrap_or_default().to_owned() }
     }
+}
+
+/// The messages that a record may be encoded as.
+#[derive(Default)]
+pub struct Candidates {
+    messages: Vec<MessageDescriptor>,
+    /// The name by which the user has chosen them.
+    name: String,
 }
 
 /// The names of the other messages that are types of its fields.

@@ -93,7 +93,11 @@ fn decoder_for(settings: &RegistrySettings) -> Decoder {
 }
 
 async fn decode(decoder: &Decoder, role: Role, bytes: &[u8]) -> Option<Decoded> {
-    decoder.decode(Framed::of(role, bytes, None)?).await
+    decode_framed(decoder, Framed::of(role, bytes, None)?).await
+}
+
+async fn decode_framed(decoder: &Decoder, framed: Framed<'_>) -> Option<Decoded> {
+    decoder.decode_each(vec![decoder.prepare(framed).await]).collect::<Vec<_>>().await.remove(0)
 }
 
 async fn shown(decoder: &Decoder, id: u32, payload: &[u8]) -> Result<String, String> {

@@ -153,7 +153,8 @@ async fn header_has_the_guid_and_the_indexes() {
     registry.add("/schemas/guids/01010101-0101-0101-0101-010101010101", "PROTOBUF", text, &[]);
 
     let header = [&[1; 17][..], &[2, 2]].concat();
-    let decoded = registry.decoder().decode(Framed::of(Role::Value, &[], Some(&header)).unwrap()).await;
+    let decoded =
+        decode_framed(&registry.decoder(), Framed::of(Role::Value, &[], Some(&header)).unwrap()).await;
     assert_eq!(json!(decoded)["json"], json!({ "b": [] }));
 }
 

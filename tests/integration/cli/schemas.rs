@@ -105,3 +105,19 @@ fn record_with_its_schema_in_a_header_is_decoded_changed_and_encoded() {
     setup.run("topic produce t -i json --encode", &printed.to_string()).ok();
     assert_eq!(setup.run("topic consume t --from 1 -e -f %h%s", "").ok(), "\0\0\0\0\x01\x04");
 }
+
+#[test]
+fn each_of_many_records_keeps_its_place_and_its_error() {
+    let setup = Setup::start();
+    let lines = |ids: std::ops::Range<i32>| String::from_iter(ids.map(|id| format!("{{\"id\":{id}}}\n")));
+    let refused =
+        setup.run("topic produce t --encode", &(lines(0..1_500) + "{\"id\":true}\n" + &lines(0..9)));
+    assert!(refused.code != 0 && refused.stderr.contains("line 1501"), "{refused:?}");
+    setup.broker.run_with(&["topic", "produce", "t"], "\0\0\0\0\x01\x02\x02\n").ok();
+    setup.run("topic produce t --encode", &lines(1_500..2_500)).ok();
+
+    let read = setup.run("topic consume t --from start -n 2400 --decode", "");
+    assert!(read.stderr.contains("offset 1500 of t-0 is not decoded"), "{}", read.stderr);
+    assert!(read.stdout.starts_with(&lines(0..1_500)) && read.stdout.ends_with(&lines(1_500..2_399)));
+    assert_eq!(read.stdout.lines().count(), 2_400);
+}
