@@ -81,7 +81,7 @@ impl Cluster {
     }
 }
 
-fn start_etcd() -> Etcd {
+pub fn start_etcd() -> Etcd {
     let runtime = tokio::runtime::Runtime::new().expect("a runtime");
     runtime.block_on(Etcd::start(Release::Current)).expect("etcd is installed")
 }

@@ -22,6 +22,7 @@ mod cluster;
 mod cpu;
 mod loads;
 mod machine;
+mod many;
 mod share;
 mod table;
 mod wide_transactions;
@@ -155,6 +156,11 @@ fn main() {
         if is_chosen(wide_transactions::NAME) {
             for &subject in &order {
                 wide_transactions::measure(subject, directory().path(), &tls, &mut table);
+            }
+        }
+        if is_chosen(many::NAME) {
+            for &subject in &order {
+                many::measure(subject, directory().path(), &mut table);
             }
         }
         for load in behind::ALL.into_iter().filter(|load| is_chosen(load.name)) {
