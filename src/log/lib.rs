@@ -212,6 +212,7 @@ pub use moves::{FutureLog, MoveError};
 pub use partition_log::Log;
 pub use partition_log::expiry::FollowerFetch;
 pub use partition_log::failing::{FailingLog, LogHealth};
+pub use partition_log::open_limit::{ProcessLimit, Reopenings};
 pub use partition_log::read::ahead::{ReadAhead, ReadAheadCredit};
 pub use partition_log::read::by_timestamp::{FoundOffset, find_in_batch};
 pub use partition_log::read::{Read, ReadCursor, ReadOptions};

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use ketcd_base::sys;
+use ketcd_base::sys::descriptors::Shares;
 use ketcd_base::sys::host::Limits;
 use ketcd_base::types::{BrokerId, Clock, random};
 use ketcd_base::warn;
@@ -54,10 +55,10 @@ pub fn server(config: &Config, security: &Security, clock: &Clock) -> ServerOpti
     }
 }
 
-/// The most connections; warns if `max.connections` is `configured` higher. Half of the open files are
-/// reserved for logs and the process itself, so that clients cannot take logs offline.
+/// The most connections; warns if `max.connections` is `configured` higher.
 fn connections_max(configured: usize, limits: Limits) -> usize {
-    let most = usize::try_from(limits.open_files / 2).unwrap_or(usize::MAX);
+    let most =
+        usize::try_from(Shares { open_files: limits.open_files }.connections_max()).unwrap_or(usize::MAX);
     if most < configured && configured < NO_CONNECTION_LIMIT {
         warn!(
             max.connections = configured,

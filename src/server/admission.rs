@@ -5,6 +5,8 @@ use std::net::IpAddr;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicUsize, Ordering};
 
+use ketcd_base::sys::descriptors::{Counted, Purpose, Shares};
+use ketcd_base::sys::host;
 use ketcd_base::telemetry::events;
 use ketcd_base::telemetry::labels::CloseLabel;
 use ketcd_config::ConnectionLimits;
@@ -20,6 +22,8 @@ pub(super) enum TooMany {
     InAll { max: usize },
     #[error("this address has as many connections as max.connections.per.ip allows ({max})")]
     FromAddress { max: usize },
+    #[error("the logs have not yet given back enough file descriptors: raise the limit of open files")]
+    ForDescriptors,
     #[error("there are too many new connections from this address for the quota connection_creation_rate")]
     New,
 }
@@ -36,6 +40,7 @@ struct Address {
 pub(super) struct Admission {
     /// The most connections, whatever `limits` allows.
     most: usize,
+    descriptors: Shares,
     limits: watch::Receiver<ConnectionLimits>,
     open: AtomicUsize,
     by_address: Mutex<HashMap<IpAddr, Address>>,
@@ -46,6 +51,7 @@ impl Admission {
     pub(super) fn new(most: usize, limits: watch::Receiver<ConnectionLimits>) -> Self {
         Self {
             most,
+            descriptors: Shares { open_files: host::limits().open_files },
             limits,
             open: AtomicUsize::new(0),
             by_address: Mutex::default(),
@@ -75,6 +81,10 @@ impl Admission {
         if self.open() >= in_all && !is_protected {
             return Err(TooMany::InAll { max: in_all });
         }
+        let room = self.descriptors.connections_beside(Purpose::Log.in_use());
+        if Purpose::Connection.in_use() >= room && !is_protected {
+            return Err(TooMany::ForDescriptors);
+        }
         if by_address.get(&address).map_or(0, |known| known.connections) >= max {
             return Err(TooMany::FromAddress { max });
         }
@@ -91,6 +101,7 @@ impl Admission {
             receiving,
             of_runtime,
             because: CloseLabel::Shutdown,
+            _counted: Counted::new(Purpose::Connection),
         })
     }
 
@@ -120,6 +131,7 @@ pub(super) struct OpenConnection {
     of_runtime: Arc<AtomicUsize>,
     /// Why it ended; set before the drop. Shutdown, if the runtime is dropped.
     pub(super) because: CloseLabel,
+    _counted: Counted,
 }
 
 impl Drop for OpenConnection {

@@ -11,6 +11,7 @@
 //! |---|---|
 //! | [`volume`] | one log directory: its files and its free space |
 //! | [`files`] | maps, locks, and small files that are replaced as a whole |
+//! | [`descriptors`] | how connections and logs share the limit of open files |
 //! | [`sigbus`] | what happens when a mapped file fails |
 //! | [`signals`], [`group_signals`], [`child`] | signals and child processes |
 //! | [`host`], [`program`], [`socket`] | the machine's limits; the program's own pages; operations on sockets |
@@ -20,6 +21,7 @@
 
 pub mod blocking;
 pub mod child;
+pub mod descriptors;
 pub mod files;
 pub mod group_signals;
 pub mod host;

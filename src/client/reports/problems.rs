@@ -212,6 +212,8 @@ enumeration! {
         LeadershipsDrained => "leaderships_drained",
         /// The state of idempotent producers takes more than an eighth of this broker's memory.
         ProducersMany => "producers_many",
+        /// This broker uses more logs than it may keep open, so it closes and opens them in turn.
+        OpenLogsLimited => "open_logs_limited",
         /// The broker cannot refresh the OAuth provider's public keys, and keeps using the old keys.
         TokenKeysNotRead => "token_keys_not_read",
         /// A certificate of this broker or of etcd expires in less than 14 days.
@@ -255,6 +257,7 @@ impl ProblemKind {
             | Self::EtcdAuthenticationOff
             | Self::LeadershipsDrained
             | Self::ProducersMany
+            | Self::OpenLogsLimited
             | Self::CompactionBehind
             | Self::PrefixNearlyFull
             | Self::PrefixFull

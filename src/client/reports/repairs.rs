@@ -31,6 +31,7 @@ impl ProblemKind {
             Self::Draining => "docs/failures.md#a-broker-does-not-stop",
             Self::ReplicasNotReplaced => "docs/failures.md#a-broker-is-permanently-gone",
             Self::ProducersMany => "docs/failures.md#a-broker-runs-short-of-memory",
+            Self::OpenLogsLimited => "docs/failures.md#a-broker-cannot-keep-its-logs-open",
             Self::ClockDiffers | Self::ClockJumped => "docs/failures.md#clocks-are-wrong",
             Self::EtcdUnreachable => "docs/failures.md#etcd-is-unreachable",
             Self::EtcdFull | Self::EtcdNearlyFull => "docs/failures.md#etcd-is-full",

@@ -149,6 +149,7 @@ impl HousekeepingState {
         self.pass_moved_logs_on(&shared.registry, log_dir);
         self.active.extend(shared.registry.take_activated(log_dir));
         self.active.iter().for_each(maintain);
+        shared.registry.give_back_descriptors(log_dir);
         shared.cleaner.wake_if_needed(&self.active);
         self.sync_points(log_dir);
         if self.number.is_multiple_of(UNMAP_ROUNDS) {

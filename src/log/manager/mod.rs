@@ -42,7 +42,8 @@ use super::log_dir::strays::NAME_IS_TAKEN;
 use super::log_dir::{LogDir, LogDirsOptions, LogOptions};
 use super::moves::Moves;
 use super::partition_log::failing::FailingLog;
-use super::partition_log::registry::{LogRegistry, open_logs_max};
+use super::partition_log::open_limit::{OpenLimit, Reopenings};
+use super::partition_log::registry::LogRegistry;
 use super::partition_log::writer_queue::Closed;
 use super::partition_log::{ClosedLogState, Log, LogTable};
 
@@ -121,12 +122,9 @@ impl LogDirs {
     /// skipped if another one works. A directory that is in use or belongs to another broker is an error.
     ///
     /// After a clean stop this reads one file per directory, not one per log. Blocks on the disk.
-    pub fn open(mut options: LogDirsOptions) -> Result<Self, OpenError> {
+    pub fn open(options: LogDirsOptions) -> Result<Self, OpenError> {
         let limits = host::raise_limits();
-        let directories = options.dirs.len().max(1);
-        let logs = &mut options.options;
-        let most = open_logs_max(limits, logs.sealed_segments_open_max.saturating_mul(directories));
-        logs.open_logs_max = logs.open_logs_max.min((most / directories).max(1));
+        let open_limit = OpenLimit::new(limits, options.dirs.len(), options.options.sealed_segments_open_max);
         let mut opened = Opened::default();
         // ORDER: all directories are locked and checked before one is changed: if one of them belongs to
         // another process or broker, the last clean stop still counts.
@@ -179,7 +177,7 @@ impl LogDirs {
             rounds: opened.log_dirs.iter().map(|_| Mutex::default()).collect(),
             log_dirs: opened.log_dirs,
             broken: opened.broken,
-            registry: Arc::default(),
+            registry: Arc::new(LogRegistry::new(open_limit)),
             found: Mutex::new(opened.found),
             missing: Mutex::new(opened.missing),
             seen_strays: Mutex::default(),
@@ -461,6 +459,11 @@ impl LogDirs {
     pub fn failing(&self) -> Vec<FailingLog> {
         let names = self.shared.log_dirs.iter().flat_map(|log_dir| log_dir.failed_logs.lock().clone());
         names.collect::<BTreeSet<_>>().iter().filter_map(|name| self.log(name)?.failing()).collect()
+    }
+
+    /// How often logs were closed because of a limit of the process although they were still in use.
+    pub fn reopenings(&self) -> Reopenings {
+        self.shared.registry.reopenings.lock().clone()
     }
 
     /// Whether a call on one of the directories has been pending for some time: another one would probably

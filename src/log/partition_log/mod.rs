@@ -12,6 +12,7 @@ pub(super) mod expiry;
 pub(super) mod failing;
 mod index_files;
 pub(super) mod location;
+pub(crate) mod open_limit;
 pub(super) mod read;
 mod readiness;
 pub(super) mod recovery;

@@ -8,18 +8,20 @@ use std::collections::BTreeMap;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Weak};
 
-use ketcd_base::sys::host::Limits;
 use ketcd_base::types::{AtomicMoment, Moment};
 use parking_lot::Mutex;
 use uuid::Uuid;
 
 use super::Log;
+use super::open_limit::{OpenLimit, REOPENED_WITHIN, Reopenings};
 use crate::log_dir::LogDir;
 use crate::partition_log::writer_queue::{WriterState, Writing};
 
 /// The logs that are in use, in all log directories. Its locks are never held during a call to a disk.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LogRegistry {
+    limit: OpenLimit,
+    pub reopenings: Mutex<Reopenings>,
     /// The logs with open files, by the id of their log directory.
     open: Mutex<BTreeMap<Uuid, OpenLogs>>,
     /// The logs that have become active, and that housekeeping has not taken over yet.
@@ -27,6 +29,27 @@ pub(crate) struct LogRegistry {
 }
 
 impl LogRegistry {
+    pub fn new(limit: OpenLimit) -> Self {
+        Self { limit, reopenings: Mutex::default(), open: Mutex::default(), activated: Mutex::default() }
+    }
+
+    /// Closes logs of `log_dir` if new connections have lowered the limit, even logs that are in use.
+    pub fn give_back_descriptors(&self, log_dir: &LogDir) {
+        // The first pass spares the logs that were used since they were last considered.
+        for _ in 0..2 {
+            self.close_surplus(log_dir, self.limit.now().0);
+        }
+    }
+
+    fn close_surplus(&self, log_dir: &LogDir, most: usize) {
+        let surplus = self.open.lock().entry(log_dir.directory_id).or_default().take_surplus(most);
+        for log in surplus {
+            *log.usage.closed_for_limit.lock() = Some(log_dir.clock.moment());
+            // The close is queued as a job of that log, whose next use opens the files again.
+            drop(log.close_files());
+        }
+    }
+
     /// Hands a log to the next round of housekeeping in its log directory.
     pub fn add_activated(&self, log: Weak<Log>) {
         self.activated.lock().push(log);
@@ -49,6 +72,8 @@ pub(super) struct Usage {
     is_active: AtomicBool,
     /// The log's key in [`OpenLogs`].
     open_number: AtomicU64,
+    /// When the log had to make room for others, if it has not been opened since.
+    closed_for_limit: Mutex<Option<Moment>>,
 }
 
 impl Usage {
@@ -61,6 +86,7 @@ impl Usage {
             last_used: AtomicMoment::new(now.whole_second()),
             is_active: false.into(),
             open_number: 0.into(),
+            closed_for_limit: Mutex::default(),
         }
     }
 
@@ -153,15 +179,15 @@ impl Writing<'_, WriterState> {
     pub(super) fn note_files_opened(&self) {
         let log = self.log;
         let log_dir = log.log_dir();
-        let mut all = log.usage.registry.open.lock();
-        let open = all.entry(log_dir.directory_id).or_default();
-        open.insert(log);
-        let surplus = open.take_surplus(log_dir.options.open_logs_max);
-        drop(all);
-        for log in surplus {
-            // The close is queued as a job of that log, whose next use opens the files again.
-            drop(log.close_files());
+        let registry = &log.usage.registry;
+        let (most, limit) = registry.limit.now();
+        let now = log_dir.clock.moment();
+        if log.usage.closed_for_limit.lock().take().is_some_and(|closed| now < closed + REOPENED_WITHIN) {
+            registry.reopenings.lock().add(limit, now);
         }
+
+        registry.open.lock().entry(log_dir.directory_id).or_default().insert(log);
+        registry.close_surplus(&log_dir, most.min(log_dir.options.open_logs_max));
     }
 
     /// Registers that the log has no open files any more.
@@ -170,29 +196,5 @@ impl Writing<'_, WriterState> {
         if let Some(open) = log.usage.registry.open.lock().get_mut(&log.directory_id()) {
             open.logs.remove(&log.usage.open_number.load(Ordering::Relaxed));
         }
-    }
-}
-
-/// Returns how many logs may have open files, in all log directories together.
-///
-/// Each open log needs one file descriptor and two memory maps. Half of the file descriptors are left for
-/// connections, and the `sealed_segments` need maps too.
-pub(crate) fn open_logs_max(limits: Limits, sealed_segments: usize) -> usize {
-    let maps = limits.maps.saturating_mul(7) / 10;
-    let maps_left = maps.saturating_sub(2 * sealed_segments as u64).max(maps / 2);
-    let files = limits.open_files / 4;
-    usize::try_from(files.min(maps_left / 2)).unwrap_or(usize::MAX).max(1)
-}
-
-#[cfg(test)]
-mod tests {
-    use super::*;
-
-    #[test]
-    fn files_and_maps_bound_the_open_logs() {
-        let of = |open_files, maps| open_logs_max(Limits { open_files, maps }, 4096);
-        assert_eq!(of(1024, 65_530), 256);
-        assert_eq!(of(1 << 20, 65_530), 18_839);
-        assert_eq!(of(1 << 20, 10), 1);
     }
 }

@@ -27,6 +27,7 @@ mod memory;
 mod meta_copy;
 mod nodes;
 mod open_etcd;
+mod open_files;
 mod outage;
 mod outage_start;
 mod passwords;

@@ -9,35 +9,31 @@ use std::os::fd::AsFd;
 use std::os::unix::fs::OpenOptionsExt as _;
 use std::path::Path;
 use std::sync::Arc;
-use std::sync::atomic::{AtomicU64, Ordering};
 
 use bytes::Bytes;
 use rustix::process::{Resource, getrlimit};
 
 use super::map::Map;
+use crate::sys::descriptors::{Counted, Purpose, Shares};
 use crate::sys::os;
 
-/// These files may use this part of the limit of open files. Connections have a half, and logs a quarter.
-const OPEN_FILES_DIVISOR: u64 = 16;
 /// The largest group of pages that Linux keeps as one (a folio), with pages of 4 KiB. Advice for a part of
 /// one would split it.
 const FOLIO_BYTES_MAX: usize = 2 << 20;
-
-/// The number of [`SendableFile`]s.
-static OPEN: AtomicU64 = AtomicU64::new(0);
 
 /// A file that is open only to be sent.
 #[derive(Debug)]
 pub struct SendableFile {
     file: File,
     device_read_ahead_bytes: Option<usize>,
+    _counted: Counted,
 }
 
 impl SendableFile {
     /// `None` if too many are open, or it cannot be opened.
     pub(in crate::sys) fn open(path: &Path) -> Option<Self> {
-        let most = getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) / OPEN_FILES_DIVISOR;
-        if OPEN.load(Ordering::Relaxed) >= most {
+        let shares = Shares { open_files: getrlimit(Resource::Nofile).current.unwrap_or(u64::MAX) };
+        if Purpose::Sending.in_use() >= shares.sending_max() {
             return None;
         }
         // A new access time would make a send wait for the journal of the file system. Only the file's owner
@@ -47,8 +43,8 @@ impl SendableFile {
         // would go on for as long as the reader does.
         os::expect_random_reads(&file);
 
-        OPEN.fetch_add(1, Ordering::Relaxed);
-        Some(Self { device_read_ahead_bytes: os::device_read_ahead_bytes(&file), file })
+        let device_read_ahead_bytes = os::device_read_ahead_bytes(&file);
+        Some(Self { file, device_read_ahead_bytes, _counted: Counted::new(Purpose::Sending) })
     }
 
     /// The most that [`Map::populate`] reads of this file beyond the bytes that it is asked for. `None` if
@@ -56,12 +52,6 @@ impl SendableFile {
     pub fn kernel_read_ahead_bytes(&self) -> Option<usize> {
         // Linux begins to read its next piece as soon as the reader reaches the one before it.
         self.device_read_ahead_bytes.filter(|bytes| *bytes > 0)?.checked_mul(2)
-    }
-}
-
-impl Drop for SendableFile {
-    fn drop(&mut self) {
-        OPEN.fetch_sub(1, Ordering::Relaxed);
     }
 }
 

@@ -11,6 +11,7 @@ use parking_lot::Mutex;
 
 use super::Volume;
 use super::mmap_appender::MmapAppender;
+use crate::sys::descriptors::{Counted, Purpose};
 use crate::sys::files::map::Map;
 use crate::sys::os;
 
@@ -20,11 +21,12 @@ pub struct DataFile {
     file: File,
     volume: Arc<Volume>,
     appender: Mutex<MmapAppender>,
+    _counted: Counted,
 }
 
 impl DataFile {
     pub(in crate::sys) fn new(file: File, volume: Arc<Volume>) -> Self {
-        Self { file, volume, appender: Mutex::default() }
+        Self { file, volume, appender: Mutex::default(), _counted: Counted::new(Purpose::Log) }
     }
 
     /// Writes all of `bytes` at `position`. Does not wait for a disk: the page cache takes the bytes.

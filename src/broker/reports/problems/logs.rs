@@ -5,7 +5,7 @@ use std::ops::Range;
 use ketcd_base::types::TopicPartition;
 use ketcd_base::types::words::{self, count_with_first};
 use ketcd_client::reports::{Message, Problem, ProblemKind};
-use ketcd_log::{ProducerUsage, Stray, Unusable};
+use ketcd_log::{ProcessLimit, ProducerUsage, Stray, Unusable};
 use ketcd_replication::{OfflineReason, Stage};
 
 use crate::reports::Reports;
@@ -35,6 +35,22 @@ impl Reports {
             producer.id.expiration.ms=1h`",
         }
         .of(ProblemKind::ProducersMany, 1);
+        Some(warning)
+    }
+
+    pub(super) fn open_logs_limited(&self) -> Option<Problem> {
+        let repair = match self.cx.log_dirs.reopenings().limit_to_raise(self.cx.clock.moment())? {
+            ProcessLimit::OpenFiles => {
+                "raise the limit of open files (`ulimit -n`, `LimitNOFILE`), and restart the broker"
+            }
+            ProcessLimit::MemoryMaps => "run `sysctl -w vm.max_map_count=1048576`, and restart the broker",
+        };
+        let warning = Message {
+            fact: "this broker uses more logs than it may keep open, so it closes and opens them in turn",
+            consequence: "writes are several times slower, because each close syncs the log",
+            repair,
+        }
+        .of(ProblemKind::OpenLogsLimited, 1);
         Some(warning)
     }
 

@@ -57,6 +57,7 @@ impl Reports {
         warnings.extend(self.leaderships_drained());
         warnings.extend(self.records_set_aside());
         warnings.extend(self.many_producers());
+        warnings.extend(self.open_logs_limited());
         warnings.extend(self.compaction_behind());
         warnings.extend(limits::of_prefixes(&self.cx.prefix_sizes.all()));
         warnings.extend(self.cx.health.found(Severity::Warning));
