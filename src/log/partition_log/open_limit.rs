@@ -43,11 +43,21 @@ impl OpenLimit {
         self.beside(Purpose::Connection.in_use())
     }
 
+    /// How many logs of one directory may stay open, if the logs of the process have taken descriptors that
+    /// new connections need.
+    pub fn after_giving_back(self) -> Option<usize> {
+        let by_files = self.files.logs_beside(Purpose::Connection.in_use());
+        (Purpose::Log.in_use() > by_files).then(|| self.of_directory(by_files))
+    }
+
+    fn of_directory(self, logs: u64) -> usize {
+        usize::try_from(logs / self.directories).unwrap_or(usize::MAX).max(1)
+    }
+
     fn beside(self, connections: u64) -> (usize, ProcessLimit) {
         let by_files = self.files.logs_beside(connections);
         let limit = if by_files <= self.by_maps { ProcessLimit::OpenFiles } else { ProcessLimit::MemoryMaps };
-        let most = by_files.min(self.by_maps) / self.directories;
-        (usize::try_from(most).unwrap_or(usize::MAX).max(1), limit)
+        (self.of_directory(by_files.min(self.by_maps)), limit)
     }
 }
 

@@ -33,11 +33,12 @@ impl LogRegistry {
         Self { limit, reopenings: Mutex::default(), open: Mutex::default(), activated: Mutex::default() }
     }
 
-    /// Closes logs of `log_dir` if new connections have lowered the limit, even logs that are in use.
+    /// Closes logs of `log_dir` if new connections need their descriptors, even logs that are in use.
     pub fn give_back_descriptors(&self, log_dir: &LogDir) {
+        let Some(most) = self.limit.after_giving_back() else { return };
         // The first pass spares the logs that were used since they were last considered.
         for _ in 0..2 {
-            self.close_surplus(log_dir, self.limit.now().0);
+            self.close_surplus(log_dir, most);
         }
     }
 

@@ -21,6 +21,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         .fold((0u64, 0u64), |(count, bytes), partition| (count + 1, bytes + partition.log().size_bytes()));
     let producers = ProducerUsage::of_process();
     let reopenings = broker.cx.log_dirs.reopenings();
+    let reopenings = [("open_files", reopenings.for_open_files), ("memory_maps", reopenings.for_memory_maps)];
     report! { scrape =>
         /// Partitions with a replica on this broker (kafka.server:type=ReplicaManager,name=PartitionCount)
         gauge ketcd_broker_partitions = count;
@@ -35,8 +36,7 @@ pub fn write(scrape: &mut Scrape<'_>, broker: &Broker) {
         gauge ketcd_log_producer_state_bytes = producers.bytes;
         /// Times that a log in use had to close and open again, by the limit to raise: open_files or
         /// memory_maps
-        counter ketcd_log_reopenings each
-            [([("limit", "open_files")], reopenings.for_open_files as f64), ([("limit", "memory_maps")], reopenings.for_memory_maps as f64)];
+        counter ketcd_log_reopenings each reopenings.map(|(limit, count)| ([("limit", limit)], count as f64));
         /// Fetch sessions (kafka.server:type=FetchSessionCache,name=NumIncrementalFetchSessions)
         gauge ketcd_broker_fetch_sessions = broker.fetches.sessions.count();
         /// Memory that fetch sessions hold
