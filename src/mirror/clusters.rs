@@ -43,11 +43,11 @@ impl Clusters {
 
     /// Fails if the target cannot have mirrors.
     pub async fn check_target(&mut self) -> Outcome {
-        self.check_feature(MIRROR_VERSION).await
+        self.check_feature(MIRROR_VERSION, "0.7.0").await
     }
 
-    /// Fails if `feature` is at level 0 in the target.
-    pub(crate) async fn check_feature(&mut self, feature: &str) -> Outcome {
+    /// Fails if `feature` is at level 0 in the target. ketcd has it `since` that release.
+    pub(crate) async fn check_feature(&mut self, feature: &str, since: &str) -> Outcome {
         let request = ApiVersionsRequest::default()
             .with_client_software_name(text(CLIENT_ID))
             .with_client_software_version(text(env!("CARGO_PKG_VERSION")));
@@ -67,7 +67,9 @@ impl Clusters {
                 error.help(format!("when all brokers run this version: ketcd cluster features {feature}=1"))
             );
         }
-        Err(error.help("-b must name a cluster of ketcd 0.7.0 or later, and --from the cluster to copy"))
+        Err(error.help(format!(
+            "-b must name a cluster of ketcd {since} or later, and --from the cluster to copy"
+        )))
     }
 
     /// Lets brokers that did not respond earlier be asked again.

@@ -143,7 +143,7 @@ async fn check_protocols(clusters: &mut Clusters, affected: &[&ListedGroup]) -> 
     let Some(streams) = affected.iter().find(|it| it.kind.eq_ignore_ascii_case("streams")) else {
         return Ok(());
     };
-    clusters.check_feature(STREAMS_VERSION).await.map_err(|error| {
+    clusters.check_feature(STREAMS_VERSION, "0.8.0").await.map_err(|error| {
         let group = &streams.group;
         Error { cause: format!("streams group {group:?} cannot move: {}", error.cause), ..error }
     })
