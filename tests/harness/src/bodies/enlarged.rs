@@ -129,7 +129,7 @@ fn read(reader: &mut Reader<'_>, kind: Kind, is_nullable: bool) -> Value {
     }
 }
 
-/// The element for an array that is empty in the sample.
+/// The element for an array that is empty in the sample, or a struct that is null there.
 fn made_up(kind: Kind, version: i16) -> Value {
     match kind {
         Kind::Fixed(bytes) => Value::Fixed(vec![0; bytes]),
@@ -171,10 +171,13 @@ impl Encoder {
     fn fields(&mut self, fields: &'static [Field], values: &[Value], path: Option<&[usize]>) {
         let version = self.writer.version;
         for (place, (field, value)) in in_version(fields, version).zip(values).enumerate() {
+            let path = path.and_then(|path| path.strip_prefix(&[place]));
+            let lacks_array = path.is_some() && matches!(value, Value::Struct(None));
+            let value = if lacks_array { &made_up(field.kind, version) } else { value };
             if matches!(field.kind, Kind::Struct(_)) && field.nullable.contain(version) {
                 self.writer.buffer.put_i8(if matches!(value, Value::Struct(None)) { -1 } else { 1 });
             }
-            self.value(field.kind, value, path.and_then(|path| path.strip_prefix(&[place])));
+            self.value(field.kind, value, path);
         }
         if self.writer.flexible {
             self.writer.varint(0);
