@@ -109,9 +109,9 @@ mod tests {
         let work = |number: u32| {
             assert!(number != 1, "one");
             anyhow::ensure!(number != 2, "two");
-            if number == 3 {
-                std::thread::sleep(2 * TURN);
-            }
+            // This input uses up its turn.
+            let ends = Clock::system().moment() + TURN;
+            while number == 3 && Clock::system().moment() <= ends {}
             Ok(number)
         };
         let results: Vec<_> = DECODERS.run_each(Vec::from_iter(0..5), work).collect().await;

@@ -19,6 +19,8 @@ use crate::txn::{Guard, GuardedTxn, OPERATIONS_MAX, Stored, TxnOutcome};
 
 /// The most reads, and the most writes, that are in progress at the same time.
 const CONCURRENT_MAX: usize = 4;
+/// The length of each queue. It has enough for all these requests, and further changes wait before it.
+const WAITING_MAX: usize = CONCURRENT_MAX * OPERATIONS_MAX;
 
 /// A key, unless it does not exist, and the revision at which it was read.
 type Read = Result<(Option<Stored>, i64), MetadataError>;
@@ -27,18 +29,18 @@ type Written = Result<TxnOutcome, MetadataError>;
 /// A request, and the way to its caller.
 type Waiting<Request, Response> = (Request, oneshot::Sender<Response>);
 
-/// The queues of reads and writes. Their size is bounded by the number of changes in progress.
+/// The queues of reads and writes.
 #[derive(Clone)]
 pub(crate) struct SharedRequests {
-    reads: mpsc::UnboundedSender<Waiting<Vec<u8>, Read>>,
-    writes: mpsc::UnboundedSender<Waiting<GuardedTxn, Written>>,
+    reads: mpsc::Sender<Waiting<Vec<u8>, Read>>,
+    writes: mpsc::Sender<Waiting<GuardedTxn, Written>>,
 }
 
 impl SharedRequests {
     /// Returns the queues, and the task that sends what they get.
     pub fn new(connector: Connector, session: Arc<Session>) -> (Self, BoxFuture<'static, ()>) {
-        let (reads, waiting_reads) = mpsc::unbounded_channel();
-        let (writes, waiting_writes) = mpsc::unbounded_channel();
+        let (reads, waiting_reads) = mpsc::channel(WAITING_MAX);
+        let (writes, waiting_writes) = mpsc::channel(WAITING_MAX);
         let etcd = Etcd { connector, session };
         let send = join(etcd.clone().send_reads(waiting_reads), etcd.send_writes(waiting_writes));
         (Self { reads, writes }, send.map(drop).boxed())
@@ -57,16 +59,16 @@ impl SharedRequests {
 }
 
 async fn ask<Request, Response>(
-    queue: &mpsc::UnboundedSender<Waiting<Request, Result<Response, MetadataError>>>,
+    queue: &mpsc::Sender<Waiting<Request, Result<Response, MetadataError>>>,
     request: Request,
 ) -> Result<Response, MetadataError> {
     let (caller, response) = oneshot::channel();
-    queue.send((request, caller)).map_err(|_| MetadataError::Closed)?;
+    queue.send((request, caller)).await.map_err(|_| MetadataError::Closed)?;
     response.await.map_err(|_| MetadataError::Closed)?
 }
 
 /// Yields all that waits in `queue`, but at most `most` at a time.
-fn chunks<T>(mut queue: mpsc::UnboundedReceiver<T>, most: usize) -> impl Stream<Item = Vec<T>> {
+fn chunks<T>(mut queue: mpsc::Receiver<T>, most: usize) -> impl Stream<Item = Vec<T>> {
     stream::poll_fn(move |context| queue.poll_recv(context)).ready_chunks(most)
 }
 
@@ -117,15 +119,12 @@ struct Etcd {
 }
 
 impl Etcd {
-    fn send_reads(self, queue: mpsc::UnboundedReceiver<Waiting<Vec<u8>, Read>>) -> impl Future<Output = ()> {
+    fn send_reads(self, queue: mpsc::Receiver<Waiting<Vec<u8>, Read>>) -> impl Future<Output = ()> {
         let reads = chunks(queue, READ_KEYS_MAX);
         reads.for_each_concurrent(CONCURRENT_MAX, move |reads| self.clone().read_together(reads))
     }
 
-    fn send_writes(
-        self,
-        queue: mpsc::UnboundedReceiver<Waiting<GuardedTxn, Written>>,
-    ) -> impl Future<Output = ()> {
+    fn send_writes(self, queue: mpsc::Receiver<Waiting<GuardedTxn, Written>>) -> impl Future<Output = ()> {
         let batches = chunks(queue, OPERATIONS_MAX).flat_map(|waiting| stream::iter(batches(waiting)));
         batches.for_each_concurrent(CONCURRENT_MAX, move |batch| self.clone().write_together(batch))
     }
