@@ -232,7 +232,13 @@ interface ListedGroup {
 interface Group extends ListedGroup {
   coordinator: number;
   assignor: string;
-  members: { member: string; client: string; host: string; assignment: Record<string, number[]> | null; standby?: Record<string, number[]> }[];
+  members: {
+    member: string;
+    client: string;
+    host: string;
+    assignment: Record<string, number[]> | null;
+    standby?: Record<string, number[]>;
+  }[];
   rebalances?: Rebalance[];
 }
 
