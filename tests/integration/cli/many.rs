@@ -64,7 +64,7 @@ fn lag_of_many_groups_and_topics_needs_a_fetch_only_for_each_offset_of_one_parti
             broker.run(&Vec::from_iter(seek.split(' '))).ok();
         }
     }
-    let before = ["OffsetFetch", "DescribeGroups"].map(|api| requests(&broker, api).parse::<u32>().unwrap());
+    let before: u32 = requests(&broker, "DescribeGroups").parse().unwrap();
 
     let lags = broker.run(&["group", "lag", "-o", "json"]).json();
     for (number, group) in lags.as_array().unwrap().iter().enumerate() {
@@ -73,8 +73,6 @@ fn lag_of_many_groups_and_topics_needs_a_fetch_only_for_each_offset_of_one_parti
     }
     assert_eq!(lags.as_array().unwrap().len(), 12);
     assert_eq!(requests(&broker, "Fetch"), "2");
-    assert_eq!(
-        ["OffsetFetch", "DescribeGroups"].map(|api| requests(&broker, api)),
-        before.map(|it| (it + 1).to_string())
-    );
+    assert_eq!(requests(&broker, "OffsetFetch"), "1");
+    assert_eq!(requests(&broker, "DescribeGroups"), (before + 1).to_string());
 }
